@@ -156,6 +156,7 @@ impl From<Rejection> for ApiError {
             Rejection::RolloutInProgress { .. } => Self::conflict("rollout_in_progress", detail),
             Rejection::RolloutEnded(_) => Self::conflict("rollout_ended", detail),
             Rejection::NoQuorum | Rejection::Detached(_) => Self::unavailable("no_quorum", detail),
+            Rejection::QueueFull { .. } => Self::unavailable("queue_full", detail),
             Rejection::Unconfirmed => Self::unavailable("unconfirmed", detail),
             Rejection::Unreadable(_) => Self::internal(detail),
             Rejection::Referenced { by, .. } => {

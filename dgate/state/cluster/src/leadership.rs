@@ -2,6 +2,7 @@
 //! proposes changes, and `membership/changes` transfers leadership.
 
 use super::types::Raft;
+use dgate_ledger::Ledger;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::Relaxed};
 use tokio::sync::{Mutex, MutexGuard};
 
@@ -39,8 +40,8 @@ impl Leadership {
         self.is_stepping_down.load(Relaxed)
     }
 
-    /// Logs and counts leader changes, until Raft stops.
-    pub(super) async fn track_changes(&self, raft: &Raft) {
+    /// Logs and counts leader changes, and tells the consumers of queues, until Raft stops.
+    pub(super) async fn track_changes(&self, raft: &Raft, ledger: &Ledger) {
         let mut metrics = raft.server_metrics();
         let mut previous = None;
         loop {
@@ -53,6 +54,7 @@ impl Leadership {
                 }
                 tracing::info!(target: LOG_TARGET, leader, "a cluster leader was elected");
             }
+            ledger.wake_dispatcher();
             if metrics.changed().await.is_err() {
                 return;
             }

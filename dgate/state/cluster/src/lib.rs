@@ -270,7 +270,13 @@ impl Cluster {
         lifecycle.spawn(self.clone().maintain_membership());
         lifecycle.spawn(self.clone().monitor_members());
         let cluster = self.clone();
-        lifecycle.spawn(async move { cluster.leadership.track_changes(&cluster.raft).await });
+        lifecycle.spawn(async move {
+            let ledger = cluster.control.ledger();
+            cluster
+                .leadership
+                .track_changes(&cluster.raft, ledger)
+                .await;
+        });
         lifecycle.spawn(self.clone().run_catch_up_loop());
         lifecycle.spawn(self.clone().run_elections());
         lifecycle.spawn(self.clone().replicate_buckets());

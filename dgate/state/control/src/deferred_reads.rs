@@ -97,6 +97,7 @@ impl Read {
                 limit,
             } => {
                 let page = ledger.documents(&DocumentQuery {
+                    state: None,
                     namespace: Some(namespace),
                     collection: Some(collection),
                     prefix,

@@ -32,6 +32,7 @@
 //! - **An undo** (`rollback.rs`) is a changeset with `unchanged_since`.
 //! - **Rollouts** (`rollout`). A thread passes the snapshot's statistics to the guard and writes
 //!   the guard's decisions as entries. The guard itself reads no clock and does no I/O.
+//! - **Queues** (`queues`). The leader delivers batches of messages to the modules that consume them.
 //! - **Scheduled runs** (`schedule.rs`). In a cluster, a node first claims a run with a record that
 //!   can be created only once.
 
@@ -71,6 +72,7 @@ mod pending_reply;
 pub mod pipeline;
 mod plugins;
 mod preload;
+mod queues;
 mod replication;
 mod retry;
 mod rollback;
@@ -103,6 +105,7 @@ pub use imports::references_among;
 pub use modules::ModuleStores;
 pub use paired_secrets::check_kept_secrets;
 pub use plugins::PluginRecords;
+pub use queues::{Activity, QueueStatus};
 pub use rollout::RolloutStatsMap;
 pub use service_load::ServiceLoad;
 pub use stream_ports::StreamPorts;
@@ -136,6 +139,7 @@ pub struct Control {
     writer: Mutex<Writer>,
     /// The Admin API's document writes. Modules have their own queue, so they cannot fill this one.
     document_writes: write_queue::WriteQueue,
+    deliveries: queues::Deliveries,
     usage_spool: Arc<usage::spool::Spool>,
     snapshot: Arc<ArcSwap<Snapshot>>,
     /// The `sequence` of the current snapshot.
@@ -318,7 +322,10 @@ impl Control {
         self.wake_notifier();
         self.wake_retries();
         #[cfg(feature = "js")]
-        self.wake_scheduler();
+        {
+            self.wake_scheduler();
+            self.wake_dispatcher();
+        }
     }
 
     /// Recompiles the current state with new global settings.
@@ -438,6 +445,7 @@ impl Control {
             conditions: compiler.plugin_host.conditions.clone(),
             revisions: watch::Sender::new(ledger.published().revision()),
             usage_spool,
+            deliveries: queues::Deliveries::default(),
             document_writes: write_queue::WriteQueue::new(ledger.clone()),
             ledger,
             writer: Mutex::new(Writer::new(compiler, empty.clone())),

@@ -168,6 +168,7 @@ fn read_marks(ledger: &Ledger) -> Option<BTreeSet<String>> {
     let mut after = None;
     loop {
         let query = DocumentQuery {
+            state: None,
             namespace: Some(PLUGIN_RECORDS),
             collection: Some(SENSITIVE_SETTINGS),
             prefix: "",

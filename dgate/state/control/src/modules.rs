@@ -13,9 +13,10 @@ use async_trait::async_trait;
 use dgate_core::BoxError;
 use dgate_core::exchange::Identity;
 use dgate_js::{
-    self as js, DocumentPath, DocumentStore, Precondition, Query, QuotaUsage, RecordPage,
-    SecretStore, StateFailure, StateRecord, StoreError,
+    self as js, DocumentPath, DocumentStore, DocumentWrite, NewMessage, Precondition, Query,
+    QueueMetrics, QuotaUsage, RecordPage, SecretStore, StateFailure, StateRecord, StoreError,
 };
+use dgate_ledger::queues::{Backlog, QueueCommand, SentMessage};
 use dgate_ledger::{Command, Entry, MAX_DATA, UnsavedFiles};
 use dgate_model::resource::{self, Increment, Key, Kind, MissingResource, Spec, Visibility};
 use dgate_snapshot::Snapshot;
@@ -107,6 +108,78 @@ impl ModuleStores {
         Ok(resource::Document::new(namespace, collection, id, json))
     }
 
+    async fn put(
+        &self,
+        path: DocumentPath<'_>,
+        data: &str,
+        ttl: Option<Duration>,
+    ) -> Result<ChangeSet, StoreError> {
+        self.require_collection_for_write(path).await?;
+        let mut document = self.document(path.namespace, path.collection, path.id, data)?;
+        document.expires_at = ttl.and_then(|ttl| {
+            let ttl = time::Duration::try_from(ttl).ok()?;
+            dgate_ledger::clock::now().checked_add(ttl)
+        });
+        Ok(ChangeSet::put(Spec::Document(Box::new(document))))
+    }
+
+    /// Returns the key of a queue. Catches up before it fails, because another node may have created
+    /// the queue.
+    async fn require_queue(&self, namespace: &str, name: &str) -> Result<Key, StoreError> {
+        let key = Key::new(Kind::Collection, namespace, name);
+        if self.ledger.published().queue(&key).is_none() {
+            self.catch_up().await?;
+            self.require_collection(namespace, name)?;
+            if self.ledger.published().queue(&key).is_none() {
+                let message = format!("collection `{name}` is not a queue: give it `queue: true`");
+                return Err(StoreError::new("invalid", message));
+            }
+        }
+        Ok(key)
+    }
+
+    /// Returns the command that sends messages, and the size of their data.
+    async fn send_command(
+        &self,
+        namespace: &str,
+        messages: Vec<NewMessage>,
+    ) -> Result<(Command, usize), StoreError> {
+        // IDs sort by time, and by position within one send.
+        let time = dgate_ledger::clock::now().unix_timestamp_nanos() / 1_000_000;
+        let prefix = format!("{time:012x}{:018x}", fastrand::u128(..1 << 72));
+        let mut sent = Vec::with_capacity(messages.len());
+        for (at, message) in messages.into_iter().enumerate() {
+            self.require_queue(namespace, &message.queue).await?;
+            sent.push(SentMessage {
+                queue: message.queue,
+                id: format!("{prefix}{at:02x}"),
+                data: message.data,
+                delay_ms: message.delay.as_millis() as u64,
+            });
+        }
+        let bytes = sent.iter().map(|message| message.data.len()).sum();
+        let command = QueueCommand::Send {
+            namespace: namespace.to_owned(),
+            messages: sent,
+        };
+        Ok((Command::Queue(Box::new(command)), bytes))
+    }
+
+    /// Validates messages without sending them.
+    pub async fn check_messages(
+        &self,
+        namespace: &str,
+        messages: Vec<NewMessage>,
+    ) -> Result<(), StateFailure> {
+        let (command, bytes) = self.send_command(namespace, messages).await?;
+        let options = Options {
+            dry_run: true,
+            ..Options::default()
+        };
+        let entry = Entry::with_command(command, ChangeSet::default(), options);
+        self.commit(entry, bytes).await.map(drop)
+    }
+
     /// Validates a document write without applying it.
     pub async fn check(&self, key: &Key, data: &str) -> Result<(), StoreError> {
         let (collection, id) = key.place();
@@ -177,21 +250,10 @@ impl DocumentStore for ModuleStores {
         condition: Precondition,
         ttl: Option<Duration>,
     ) -> Result<StateRecord, StateFailure> {
-        self.require_collection_for_write(path).await?;
-        let mut document = self.document(path.namespace, path.collection, path.id, &data)?;
-        document.expires_at = ttl.and_then(|ttl| {
-            let ttl = time::Duration::try_from(ttl).ok()?;
-            dgate_ledger::clock::now().checked_add(ttl)
-        });
-        let change = ChangeSet::put(Spec::Document(Box::new(document)));
+        let change = self.put(path, &data, ttl).await?;
         let entry = Entry::now(change, options_for(condition));
         let written = self.commit(entry, data.len()).await?;
-        Ok(StateRecord {
-            id: path.id.to_owned(),
-            data,
-            version: written.version.unwrap_or(1),
-            revision: written.revision.unwrap_or_default(),
-        })
+        Ok(written_record(path, data, &written))
     }
 
     async fn add(
@@ -216,6 +278,55 @@ impl DocumentStore for ModuleStores {
         match self.enqueue(entry, 0).await {
             Ok(_) | Err(WriteFailure::NotFound(_)) => Ok(()),
             Err(error) => Err(write_failure(error)),
+        }
+    }
+
+    async fn send(
+        &self,
+        namespace: &str,
+        messages: Vec<NewMessage>,
+        write: Option<DocumentWrite<'_>>,
+    ) -> Result<Option<StateRecord>, StateFailure> {
+        let (command, bytes) = self.send_command(namespace, messages).await?;
+        let Some(DocumentWrite {
+            path,
+            data,
+            condition,
+            ttl,
+        }) = write
+        else {
+            let entry = Entry::with_command(command, ChangeSet::default(), Options::default());
+            return self.commit(entry, bytes).await.map(|_| None);
+        };
+        let change = match &data {
+            Some(data) => self.put(path, data, ttl).await?,
+            None => {
+                self.require_collection_for_write(path).await?;
+                ChangeSet::delete(path.key())
+            }
+        };
+        let entry = Entry::with_command(command, change, options_for(condition));
+        let written = self
+            .commit(entry, bytes + data.as_ref().map_or(0, String::len))
+            .await?;
+        Ok(data.map(|data| written_record(path, data, &written)))
+    }
+
+    async fn queue_metrics(
+        &self,
+        namespace: &str,
+        queue: &str,
+    ) -> Result<QueueMetrics, StoreError> {
+        let key = self.require_queue(namespace, queue).await?;
+        let now = dgate_ledger::clock::now();
+        if let Some(backlog) = self.ledger.loaded_backlog(&key, now) {
+            return Ok(queue_metrics(Some(backlog)));
+        }
+        let ledger = self.ledger.clone();
+        match dgate_model::blocking::spawn_blocking(move || ledger.backlog(&key, now)).await {
+            Ok(Ok(backlog)) => Ok(queue_metrics(Some(backlog))),
+            Ok(Err(error)) => Err(StoreError::new("unavailable", error.to_string())),
+            Err(_) => Err(StoreError::new("unavailable", "the read failed")),
         }
     }
 
@@ -304,6 +415,24 @@ fn secret_data(spec: &Spec) -> Option<String> {
     match spec {
         Spec::Secret(secret) => secret.data.clone(),
         _ => None,
+    }
+}
+
+pub(super) fn queue_metrics(backlog: Option<Backlog>) -> QueueMetrics {
+    let backlog = backlog.unwrap_or_default();
+    QueueMetrics {
+        backlog_count: backlog.ready + backlog.delayed,
+        backlog_bytes: backlog.bytes,
+        oldest_message_timestamp: backlog.oldest_due,
+    }
+}
+
+fn written_record(path: DocumentPath<'_>, data: String, written: &Receipt) -> StateRecord {
+    StateRecord {
+        id: path.id.to_owned(),
+        data,
+        version: written.version.unwrap_or(1),
+        revision: written.revision.unwrap_or_default(),
     }
 }
 

@@ -60,8 +60,10 @@ struct SchedulerThread {
 #[derive(Default)]
 struct Shared {
     stopped: AtomicBool,
-    /// The number of active run threads.
+    /// The number of runs and batches for which a shutdown waits.
     running: AtomicUsize,
+    /// The number of scheduled runs that have a thread.
+    scheduled: AtomicUsize,
     /// The number of queued and active runs per module.
     due: Mutex<HashMap<Key, usize>>,
     /// The module of each executing run, including manually triggered runs.
@@ -110,9 +112,32 @@ struct Run {
 /// Counts a run that has a thread, until it is dropped.
 pub struct Running(Arc<Shared>);
 
+impl Running {
+    /// Whether the gateway is shutting down, and waits for this run.
+    pub(super) fn is_stopping(&self) -> bool {
+        self.0.stopped.load(SeqCst)
+    }
+}
+
 impl Drop for Running {
     fn drop(&mut self) {
         self.0.running.fetch_sub(1, SeqCst);
+    }
+}
+
+/// Counts a scheduled run's thread, until it is dropped.
+struct ThreadCount(Arc<Shared>);
+
+impl ThreadCount {
+    fn new(shared: &Arc<Shared>) -> Self {
+        shared.scheduled.fetch_add(1, SeqCst);
+        Self(shared.clone())
+    }
+}
+
+impl Drop for ThreadCount {
+    fn drop(&mut self) {
+        self.0.scheduled.fetch_sub(1, SeqCst);
     }
 }
 
@@ -127,16 +152,25 @@ impl Drop for Run {
 }
 
 impl Control {
-    /// Enables the scheduler. A cluster node must attach its log first.
+    /// Enables schedules and the consumers of queues. A cluster node must attach its log first.
     pub fn run_schedules(self: &Arc<Self>) {
         self.scheduler.thread.lock().control = Arc::downgrade(self);
         self.wake_scheduler();
+        self.wake_dispatcher();
+    }
+
+    /// Returns a reference for a thread that starts jobs, unless the gateway does not run them.
+    pub(super) fn for_jobs(&self) -> Option<Weak<Self>> {
+        let control = self.scheduler.thread.lock().control.clone();
+        let is_stopped = self.scheduler.shared.stopped.load(SeqCst);
+        (control.strong_count() > 0 && !is_stopped).then_some(control)
     }
 
     /// Stops starting new runs. The returned future completes when all active runs have finished.
     pub fn end_schedules(&self) -> impl Future<Output = ()> + use<> {
         let shared = self.scheduler.shared.clone();
         shared.stopped.store(true, SeqCst);
+        self.wake_dispatcher();
         async move {
             while shared.running.load(SeqCst) > 0 {
                 tokio::time::sleep(POLL_INTERVAL).await;
@@ -269,7 +303,7 @@ fn run_scheduler(control: &Weak<Control>) {
         } else {
             last.max(second)
         };
-        while control.scheduler.shared.running.load(SeqCst) < MAX_THREADS
+        while control.scheduler.shared.scheduled.load(SeqCst) < MAX_THREADS
             && let Some(run) = waiting.pop_front()
         {
             run.start(&control, second);
@@ -300,11 +334,13 @@ impl Run {
         }
         let ledger = control.ledger.clone();
         let running = control.count_run();
+        let thread_count = ThreadCount::new(&self.shared);
         let key = self.key.clone();
         let thread = std::thread::Builder::new().name("dgate-run".to_owned());
         let started = thread.spawn(move || {
             let mut run = self;
             let _running = running;
+            let _thread = thread_count;
             sleep(run.claim_delay(&ledger, overlap));
             match run.claim_current(&ledger, &snapshot) {
                 Ok(Some(job)) => run.execute(&job),

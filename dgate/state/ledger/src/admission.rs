@@ -6,6 +6,7 @@
 //! deletions that follow it.
 
 use super::command::{Action, Command, RolloutCommand};
+use super::queues::QueueCommand;
 use super::{Entry, Ledger, Op, Rejection};
 use dgate_model::resource::{Document, Key, Spec, is_plugin_record};
 use dgate_store::{Priority, StoreError};
@@ -21,6 +22,8 @@ impl Entry {
         match &self.command {
             Command::Change { .. } => self.change.ops.iter().all(|op| matches!(op, Op::Delete(_))),
             Command::Increment(_) | Command::Assemble(_) | Command::Migrate(_) => false,
+            // A full disk must not keep a queue from draining.
+            Command::Queue(command) => matches!(**command, QueueCommand::Settle { .. }),
             Command::Rollout(command) => matches!(
                 **command,
                 RolloutCommand::Settle(_)
@@ -50,6 +53,17 @@ impl Entry {
                 .filter_map(|op| Some((op.key(), data_size(document(op)?))))
                 .collect(),
         };
+        if let Command::Queue(command) = &self.command
+            && let QueueCommand::Send {
+                namespace,
+                messages,
+            } = &**command
+        {
+            documents.extend(messages.iter().map(|message| {
+                let key = Key::document(namespace, &message.queue, &message.id);
+                (key, message.data.len() as u64)
+            }));
+        }
         documents.retain(|(key, _)| !is_plugin_record(key));
         documents
     }
@@ -60,8 +74,10 @@ impl Ledger {
     /// necessary. This call blocks.
     ///
     /// # Errors
-    /// Returns [`Rejection::Storage`] if the disk is full or the quota is exceeded.
+    /// Returns [`Rejection::Storage`] if the disk is full or the quota is exceeded, and
+    /// [`Rejection::QueueFull`] if a queue is.
     pub fn admit(&self, entry: &Entry) -> Result<(), Rejection> {
+        self.admit_messages(entry)?;
         if self.is_in_memory || entry.options.dry_run || entry.is_urgent() {
             return Ok(());
         }
@@ -128,7 +144,7 @@ impl Ledger {
     }
 }
 
-fn document(op: &Op) -> Option<&Document> {
+pub(super) fn document(op: &Op) -> Option<&Document> {
     match op {
         Op::Write(document) => Some(document),
         Op::Put(spec, _) | Op::Restore(spec) => match &**spec {

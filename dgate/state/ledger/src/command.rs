@@ -3,6 +3,7 @@
 
 use super::file::FileDeclarations;
 use super::migration::{Migration, MigrationStep};
+use super::queues::QueueCommand;
 use dgate_model::resource::rollout::Settings;
 use dgate_model::resource::{Increment, Key};
 use serde::{Deserialize, Serialize};
@@ -21,6 +22,8 @@ pub enum Command {
     },
     /// Adds to the counter in a document.
     Increment(Box<(Key, Increment)>),
+    /// Sends or settles messages, after the operations.
+    Queue(Box<QueueCommand>),
     /// Starts or controls a rollout.
     Rollout(Box<RolloutCommand>),
     /// Represents the large entry that is assembled from the [pieces](super::pieces) with these
@@ -49,7 +52,11 @@ impl Command {
     pub fn file(&self) -> Option<&FileDeclarations> {
         match self {
             Self::Change { file, .. } => file.as_ref(),
-            Self::Increment(_) | Self::Rollout(_) | Self::Assemble(_) | Self::Migrate(_) => None,
+            Self::Increment(_)
+            | Self::Queue(_)
+            | Self::Rollout(_)
+            | Self::Assemble(_)
+            | Self::Migrate(_) => None,
         }
     }
 }

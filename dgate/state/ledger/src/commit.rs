@@ -5,9 +5,11 @@
 //! creates a *revision* in the history.
 
 use super::dry_run::DryRun;
+use super::queues::Committed;
 use super::record::{Record, millis};
 use super::revisions::NewRevision;
 use super::sources::Sources;
+use super::sweep::Swept;
 use super::writes::Writes;
 use super::{
     Applied, Ledger, LedgerError, PlannedChange, Rejection, Revision, Unreadable, clock, layout,
@@ -49,6 +51,7 @@ impl Ledger {
         };
         // Validate the document operations and build the result, without writing anything yet.
         let mut writes = Writes::new(self, &mut inner.validators, &after, &entry, index);
+        writes.check_queue_changes(&before, &planned.changes)?;
         let revived = writes.record_withdrawals(&before, &planned.changes)?;
         writes.record_deleted_collections(&before, &planned.changes)?;
         let mut writes = writes.apply(planned.documents, &planned.deleted_containers)?;
@@ -61,7 +64,7 @@ impl Ledger {
             revision: after.revision(),
             changes: planned.changes,
             state: after.clone(),
-            document: writes.document(),
+            document: writes.last_written.take(),
             counter: writes.counter,
             has_unlisted_deletions: writes.has_unlisted_deletions,
             warnings,
@@ -159,11 +162,14 @@ impl Ledger {
         }
         self.write_rollouts(&mut batch, &before, &after);
         writes.write(&mut batch);
-        let mut tombstoned = match sweep_cutoff {
+        let Swept {
+            documents: expired,
+            mut tombstoned,
+        } = match sweep_cutoff {
             Some(cutoff) => self.sweep(&mut batch, &writes, cutoff)?,
-            None => Vec::new(),
+            None => Swept::default(),
         };
-        tombstoned.extend(writes.tombstoned);
+        tombstoned.append(&mut writes.tombstoned);
         sources.write(&mut batch)?;
         // `Ledger::apply` reads no clock, because it promises identical stores.
         if entry.index.is_none() || is_replicated {
@@ -182,6 +188,14 @@ impl Ledger {
                 .get(key)
                 .is_some_and(|stored| Arc::ptr_eq(stored, compiled_from))
         });
+        let committed = Committed {
+            index,
+            state: &after,
+            resources: &applied.changes[..resource_count],
+            expired: &expired,
+            is_replicated,
+        };
+        self.queues.record(&committed, writes.documents());
         self.committed.store(after);
         inner.meta = meta;
         if let Some(file) = file {

@@ -3,6 +3,7 @@
 use super::record::DocumentRecord;
 use super::removal::RemovalBatch;
 use super::{Ledger, LedgerError, PAGE_BYTES, clock, layout};
+use dgate_model::resource::queue::{Delivery, MessageState};
 use dgate_model::resource::{Document, FileDigest, Key, Spec};
 use dgate_model::shipped::has_working_data;
 use serde_json::Value as Json;
@@ -52,6 +53,7 @@ pub struct StoredDocument {
     pub(crate) created_at: OffsetDateTime,
     pub(crate) updated_at: OffsetDateTime,
     pub expires_at: Option<OffsetDateTime>,
+    pub delivery: Option<Delivery>,
     pub(crate) updated_by: Option<Arc<str>>,
     /// The name of the document's owner, which may be the configuration file.
     pub owner: Option<String>,
@@ -72,6 +74,8 @@ pub struct DocumentQuery<'a> {
     pub except: Option<&'a str>,
     /// Filters by owner. `Some(None)` selects unowned documents.
     pub owner: Option<Option<&'a str>>,
+    /// Filters the messages of a queue.
+    pub state: Option<MessageState>,
 }
 
 /// A page of documents.
@@ -96,6 +100,7 @@ impl StoredDocument {
             expires_at: head.expires_at,
             owner: head.ownership().name().map(str::to_owned),
             updated_by: head.updated_by,
+            delivery: head.delivery,
         }
     }
 
@@ -105,6 +110,7 @@ impl StoredDocument {
         let data = serde_json::from_str(&self.data).unwrap_or_default();
         let mut document = Document::new(&*self.key.namespace, collection, id, data);
         document.expires_at = self.expires_at;
+        document.delivery.clone_from(&self.delivery);
         document
     }
 
@@ -250,7 +256,9 @@ impl Ledger {
         let mut page_bytes = 0;
         self.scan_documents(&from, &end, &mut |key, record, bytes| {
             let has_other_owner = |owner| record.head.ownership().name() != owner;
+            let state = MessageState::from_delivery(record.head.delivery.as_ref(), now);
             if !record.is_live(now)
+                || query.state.is_some_and(|wanted| wanted != state)
                 || query.except == Some(&*key.namespace)
                 || query.owner.is_some_and(has_other_owner)
             {

@@ -9,6 +9,7 @@ use super::command::{Command, RolloutCommand};
 use super::file::FileDeclarations;
 use super::layout::encode_key;
 use super::migration::{Migration, MigrationStep};
+use super::queues::QueueCommand;
 use super::{Unreadable, layout};
 use dgate_model::config::Node;
 use dgate_model::resource::{FileDigest, Increment, Key, Kind, Ownership, Spec};
@@ -57,6 +58,8 @@ struct SerializedEntry {
     file: Option<SerializedFile>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     increment: Option<(String, Increment)>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    queue: Option<Box<QueueCommand>>,
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pieces: Vec<String>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -242,7 +245,7 @@ impl Entry {
     pub fn changes_only_documents(&self) -> bool {
         matches!(
             self.command,
-            Command::Change { file: None, .. } | Command::Increment(_)
+            Command::Change { file: None, .. } | Command::Increment(_) | Command::Queue(_)
         ) && !self.options.prune
             && self.options.pruning_owner().is_none()
             && self.change.changes_only_documents()
@@ -267,6 +270,7 @@ impl Entry {
         let increment = match &self.command {
             Command::Increment(increment) => Some(&**increment),
             Command::Change { .. }
+            | Command::Queue(_)
             | Command::Rollout(_)
             | Command::Assemble(_)
             | Command::Migrate(_) => None,
@@ -281,6 +285,10 @@ impl Entry {
             options: SerializedOptions { options, rollout },
             file,
             increment: increment.map(|(key, increment)| (encode_key(key), increment.clone())),
+            queue: match &self.command {
+                Command::Queue(command) => Some(command.clone()),
+                _ => None,
+            },
             pieces: match &self.command {
                 Command::Assemble(ids) => ids.clone(),
                 _ => Vec::new(),
@@ -306,6 +314,7 @@ impl Entry {
         let SerializedOptions { options, rollout } = serialized.options;
         let command = match (serialized.increment, rollout) {
             _ if !serialized.pieces.is_empty() => Command::Assemble(serialized.pieces),
+            _ if let Some(command) = serialized.queue => Command::Queue(command),
             (Some((text, increment)), _) => {
                 Command::Increment(Box::new((decode_key(&text)?, increment)))
             }

@@ -87,6 +87,8 @@ pub const INVENTORY: &[(Item, BackupPolicy)] = &[
     (Field("source"), BackedUp),
     (Field("values"), BackedUp),
     (Field("expires_at"), BackedUp),
+    (Field("delivery"), BackedUp),
+    (Field("is_restored_message"), Rebuilt),
     (Field("owner"), BackedUp),
     (Field("file"), BackedUp),
     (Field("revision"), HISTORY),

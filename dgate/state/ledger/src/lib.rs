@@ -21,6 +21,7 @@
 //!   (`sealed_records.rs`).
 //! - **Expired documents** are hidden from readers, and deleted by entries that a timer commits
 //!   (`sweep`).
+//! - **A queue** is a collection with an in-memory index of its messages (`queues`).
 //! - **A rollout** is part of the state, and each action on it is an entry (`rollouts`). A state
 //!   transition adds an event to an outbox in the rollout's record (`notifications.rs`). A thread
 //!   on the leader posts the event and removes it with another entry.
@@ -63,6 +64,7 @@ mod pages;
 pub mod pieces;
 mod plan;
 mod plugin_records;
+pub mod queues;
 mod record;
 mod referrers;
 mod rejection;
@@ -157,6 +159,7 @@ pub struct Ledger {
     code_store: Option<Arc<dyn CodeStore>>,
     inner: Mutex<Inner>,
     removal: Removal,
+    queues: queues::Queues,
     watchers: plugin_records::Watchers,
     /// The replicated log, which is set once if this node is part of a cluster.
     log: OnceLock<Arc<dyn Log>>,
@@ -290,6 +293,7 @@ impl Ledger {
         let store: Arc<dyn Store> = viewable.clone();
         let mut ledger = Self {
             removal: Removal::load(viewable.clone())?,
+            queues: queues::Queues::new(meta.applied),
             store,
             viewable,
             codec,
@@ -544,7 +548,7 @@ impl Ledger {
     /// [`Rejection::Storage`]. Changes that were not acknowledged may be lost, and the store
     /// accepts no further writes.
     pub fn sync(&self) -> Result<(), Rejection> {
-        Ok(self.store.sync()?)
+        Ok(self.queues.around_sync(|| self.store.sync())?)
     }
 
     /// Returns whether another process is waiting for the storage lock.

@@ -148,6 +148,28 @@ impl RestoreRules {
         Ok(deletion.filter(|_| counts.are_kept))
     }
 
+    /// Whether a restore must leave out a message of its backup, because this gateway has it or has
+    /// had it.
+    pub(super) fn skips_message(
+        &self,
+        ledger: &Ledger,
+        key: &Key,
+        now: OffsetDateTime,
+    ) -> Result<bool, LedgerError> {
+        if self.overwrites(key) {
+            return Ok(false);
+        }
+        if ledger.live_record(key, now)?.is_some() || ledger.deletion_record(key, now)?.is_some() {
+            return Ok(true);
+        }
+        let span = ledger.live_record(&DeletionSpan::record_key(key), now)?;
+        Ok(
+            span.is_some_and(|span| {
+                DeletionSpan::from_record(&span).contains(self.written_at(key))
+            }),
+        )
+    }
+
     /// Whether `overwrite` names the document or its collection.
     pub(super) fn overwrites(&self, document: &Key) -> bool {
         let path = self.overwrite.as_deref();
@@ -182,7 +204,9 @@ pub(super) fn retain_keep_newer(state: &State, restored: &mut Spec) {
     if has_keep_newer(restored) || !live.is_some_and(|stored| has_keep_newer(&stored.spec)) {
         return;
     }
-    if let Spec::Collection(collection) = restored {
+    if let Spec::Collection(collection) = restored
+        && !collection.queue
+    {
         collection.on_restore = OnRestore::KeepNewer;
     }
     // The declared form still has the old value. Read the collection again, or it would differ

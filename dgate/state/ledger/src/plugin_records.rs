@@ -116,6 +116,7 @@ impl Ledger {
                 limit: usize::MAX,
                 except: None,
                 owner: None,
+                state: None,
             })?;
             all.extend(
                 page.items

@@ -9,6 +9,7 @@
 use super::{FormerFile, Unreadable, layout};
 use dgate_core::Registry;
 use dgate_model::resource::masks::marked_fields;
+use dgate_model::resource::queue::Delivery;
 use dgate_model::resource::{
     Declarations, FileDigest, Key, ManualChange, Owner, Ownership, Spec, Stored,
 };
@@ -318,6 +319,11 @@ pub(super) struct DocumentHead {
         with = "time::serde::rfc3339::option"
     )]
     pub(super) expires_at: Option<OffsetDateTime>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(super) delivery: Option<Delivery>,
+    /// Whether the document is a message that came from a backup.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub(super) is_restored_message: bool,
     /// The digest from the configuration file, if it declares the document.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(super) file: Option<FileDigest>,
@@ -405,6 +411,14 @@ impl DocumentRecord {
     pub(super) fn is_live(&self, now: OffsetDateTime) -> bool {
         self.head.expires_at.is_none_or(|at| at > now)
     }
+}
+
+/// Returns the length of the data in a serialized [`DocumentRecord`].
+pub(super) fn data_length(record: &[u8]) -> usize {
+    record
+        .splitn(2, |b| *b == b'\n')
+        .nth(1)
+        .map_or(0, <[u8]>::len)
 }
 
 /// Converts a time to a Unix timestamp in milliseconds.

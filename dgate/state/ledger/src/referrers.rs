@@ -89,8 +89,8 @@ fn modules_in_plugins(spec: &Spec) -> impl Iterator<Item = &str> {
     spec.plugins().iter().filter_map(|usage| usage.module())
 }
 
-/// The secrets, collections and modules in the `env` of a module or a route, and the collections of
-/// a shipped plugin.
+/// The secrets, collections and modules in the `env` of a module or a route, the queues that a
+/// module consumes, and the collections of a shipped plugin.
 fn bound_resources(spec: &Spec) -> impl Iterator<Item = Key> {
     let (namespace, lists) = match spec {
         Spec::Module(module) => (&*module.namespace, vec![&module.env]),
@@ -102,8 +102,15 @@ fn bound_resources(spec: &Spec) -> impl Iterator<Item = Key> {
         Spec::Module(module) => module.required_collections(),
         _ => &[],
     };
+    let consumed = match spec {
+        Spec::Module(module) => &module.consumes[..],
+        _ => &[],
+    };
+    let queues = consumed.iter().flat_map(|consumed| consumed.queues());
     let collections = collections
         .iter()
+        .map(String::as_str)
+        .chain(queues.map(|(_, name)| name))
         .map(move |name| Key::new(Kind::Collection, namespace, name));
     values
         .filter_map(move |value| value.needs(namespace))

@@ -62,6 +62,17 @@ pub enum Rejection {
          expected_revision"
     )]
     Unconfirmed,
+    /// A queue has no room for the new messages.
+    #[error(
+        "queue `{}` is full, with {limit} messages: retry later, delete its dead letters, or raise `max_messages`",
+        .queue.path()
+    )]
+    QueueFull {
+        /// The queue's collection.
+        queue: Key,
+        /// The queue's `max_messages`.
+        limit: u64,
+    },
     /// The namespace already has a running or paused rollout.
     #[error(
         "rollout {id} is in progress in namespace `{namespace}`: wait for it, or promote or abort it"

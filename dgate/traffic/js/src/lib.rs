@@ -125,12 +125,13 @@ pub use engine::queue::enter_worker;
 pub use engine::raw::regexp::RegexpCall;
 pub use engine::store::check_id;
 pub use engine::store::{
-    DocumentPath, DocumentStore, MemorySecrets, Precondition, Query, QuotaUsage, RecordPage,
-    SecretStore, StateFailure, StateRecord, StoreError,
+    DocumentPath, DocumentStore, DocumentWrite, MemorySecrets, NewMessage, Precondition, Query,
+    QueueMetrics, QuotaUsage, RecordPage, SecretStore, StateFailure, StateRecord, StoreError,
 };
 pub use engine::vm::stuck::detect_stuck_hooks;
 pub use engine::{exception_log::ExceptionGroup, source_maps::SourceLocation};
 pub use engine::{metrics::settle_candidate_reports, revertible::RolloutResult};
+pub use hooks::{BatchEngine, Decision, DeliveredMessage, QueueBatch};
 pub use hooks::{CallError, JsModule, NotAPlugin};
 #[cfg(feature = "testing")]
 pub use inspector_server::start_inspector;

@@ -80,7 +80,7 @@ pub use certificates::Session;
 pub use compile::{AdminRoute, AppRoute, CandidateError, Matching, PluginSchemas, Preloaded};
 pub use compile::{Compiler, Globals};
 #[cfg(feature = "js")]
-pub use compile::{Job, module_hooks};
+pub use compile::{Job, QueueConsumer, module_hooks};
 use dgate_core::internal::ExchangeInternals;
 use dgate_core::internal::exchange::spans;
 use dgate_pattern::path;

@@ -95,6 +95,8 @@ pub struct Builder {
     pub(crate) allows_outdated_values: bool,
     /// Whether the caller checks the complete configuration of a gateway without a cluster.
     pub(crate) checks_only_node: bool,
+    /// Whether the gateway is a trial, whose queues need no storage.
+    pub(crate) is_temporary: bool,
     /// Retains the modules that a rehearsal has compiled.
     #[cfg(feature = "js")]
     pub(super) rehearsed_engine: Option<dgate_js::Engine>,
@@ -549,6 +551,7 @@ impl Builder {
     pub(crate) fn only_plugins(&self) -> Self {
         Self {
             registry: self.registry.clone(),
+            is_temporary: true,
             ..Self::default()
         }
     }
@@ -774,6 +777,7 @@ impl Builder {
         ledger.begin(dgate_control::clock::now());
         let globals = Settings::globals(config);
         let mut compiler = self.take_compiler(config, globals.clone());
+        compiler.lacks_storage = ledger.is_in_memory() && !self.is_temporary;
         #[cfg(feature = "js")]
         let stores = Arc::new(dgate_control::ModuleStores::new(ledger.clone()));
         #[cfg(feature = "js")]

@@ -152,14 +152,15 @@ impl ExportReader {
             )?;
             self.ended = page.next.is_none();
             self.after = page.next;
-            // Skip plugin records, working data, and documents in collections created after the state
-            // was read.
+            // Skip plugin records, working data, messages, and documents in collections created after
+            // the state was read.
             page.items.retain(|document| {
                 let key = &document.key;
                 let collection = Key::new(Kind::Collection, &*key.namespace, key.place().0);
                 let is_working_data =
                     document.expires_at.is_some() && has_working_data(&collection.name);
-                !is_working_data && self.state.get(&collection).is_some()
+                let is_message = self.state.queue(&collection).is_some();
+                !is_working_data && !is_message && self.state.get(&collection).is_some()
             });
             if !page.items.is_empty() {
                 return Ok(Some(page.items));

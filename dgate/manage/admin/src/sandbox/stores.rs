@@ -7,8 +7,8 @@ use async_trait::async_trait;
 use dgate_control::ModuleStores;
 use dgate_core::exchange::Identity;
 use dgate_js::{
-    DocumentPath, DocumentStore, Precondition, Query, QuotaUsage, RecordPage, SecretStore,
-    StateFailure, StateRecord, StoreError,
+    DocumentPath, DocumentStore, DocumentWrite, NewMessage, Precondition, Query, QueueMetrics,
+    QuotaUsage, RecordPage, SecretStore, StateFailure, StateRecord, StoreError,
 };
 use dgate_model::resource::{Increment, Key, Kind, State};
 use std::collections::BTreeMap;
@@ -170,6 +170,37 @@ impl DocumentStore for SandboxDocuments {
             self.record_change(&mut changes, key, None)?;
         }
         Ok(())
+    }
+
+    /// Discards the messages, because a consumer must not act on a trial.
+    async fn send(
+        &self,
+        namespace: &str,
+        messages: Vec<NewMessage>,
+        write: Option<DocumentWrite<'_>>,
+    ) -> Result<Option<StateRecord>, StateFailure> {
+        self.stored.check_messages(namespace, messages).await?;
+        let Some(DocumentWrite {
+            path,
+            data,
+            condition,
+            ttl,
+        }) = write
+        else {
+            return Ok(None);
+        };
+        match data {
+            Some(data) => self.write(path, data, condition, ttl).await.map(Some),
+            None => self.remove(path, condition).await.map(|()| None),
+        }
+    }
+
+    async fn queue_metrics(
+        &self,
+        namespace: &str,
+        queue: &str,
+    ) -> Result<QueueMetrics, StoreError> {
+        self.stored.queue_metrics(namespace, queue).await
     }
 
     async fn page(

@@ -14,6 +14,7 @@ use super::record::{DocumentRecord, millis};
 use super::removal::{self, RemovalBatch};
 use super::writes::DocumentChanges;
 use super::{Entry, Ledger, LedgerError, layout};
+use dgate_model::resource::Key;
 use dgate_store::Batch;
 
 /// Maximum number of expired documents that one sweep deletes.
@@ -40,22 +41,29 @@ impl Entry {
     }
 }
 
+/// The result of a sweep.
+#[derive(Default)]
+pub(super) struct Swept {
+    pub(super) documents: Vec<Key>,
+    /// The store keys that do not fit in the batch. The caller hides them with tombstones until a
+    /// background thread deletes them.
+    pub(super) tombstoned: Vec<Vec<u8>>,
+}
+
 impl Ledger {
-    /// Adds deletions to `batch` for documents that expired before `limit`. Returns the keys that
-    /// do not fit in the batch. The caller hides them with tombstones until a background thread
-    /// deletes them.
+    /// Adds deletions to `batch` for documents that expired before `limit`.
     pub(super) fn sweep(
         &self,
         batch: &mut Batch,
         writes: &DocumentChanges,
         limit: u64,
-    ) -> Result<Vec<Vec<u8>>, LedgerError> {
+    ) -> Result<Swept, LedgerError> {
         let mut expired_keys = self.expired_keys(limit)?;
         while self.remove_tombstoned(&expired_keys)? {
             expired_keys = self.expired_keys(limit)?;
         }
         let mut batch_size = RemovalBatch::default();
-        let mut tombstoned = Vec::new();
+        let mut swept = Swept::default();
         for store_key in expired_keys {
             if let Some(key) = layout::document_key_from_expiry(&store_key) {
                 // A document's write already removes its old expiry index entry.
@@ -63,8 +71,9 @@ impl Ledger {
                     continue;
                 }
                 let document = layout::document(&key);
+                swept.documents.push(key);
                 if batch_size.is_full() {
-                    tombstoned.push(document);
+                    swept.tombstoned.push(document);
                 } else {
                     batch_size.add(&self.store.get(&document)?.unwrap_or_default());
                     batch.delete(document);
@@ -72,7 +81,7 @@ impl Ledger {
             }
             batch.delete(store_key);
         }
-        Ok(tombstoned)
+        Ok(swept)
     }
 
     /// Returns the first expiry index keys before `limit`.

@@ -92,6 +92,7 @@ impl Ledger {
         self.store.sync()?;
         self.backfill_authors(&mut state);
         *self.cutoff.lock() = Cutoff::from_meta(&meta);
+        self.queues.reset(meta.applied);
         inner.meta = meta;
         inner.validators.clear();
         let state = Arc::new(state);

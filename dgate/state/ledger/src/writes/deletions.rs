@@ -35,7 +35,8 @@ impl Writes<'_> {
         }
         // The document may have been written before a fast clock was corrected.
         let deleted_at = self.entry.at.max(deleted.updated_at);
-        if !keeps_newer(self.state, key) {
+        // A span would also hide the messages that later batches of the same restore bring.
+        if !keeps_newer(self.state, key) && !deleted.is_restored_message {
             return self.extend_span(key, deleted.created_at, deleted_at);
         }
         if self.entry.has_3_4_replicas {
@@ -218,6 +219,8 @@ impl Writes<'_> {
             created_at: self.entry.at,
             updated_at,
             expires_at,
+            delivery: None,
+            is_restored_message: false,
             file: None,
             owner: None,
             declarations: None,

@@ -2,6 +2,7 @@
 
 mod declarations;
 mod deletions;
+mod messages;
 mod owners;
 #[cfg(test)]
 mod tests;
@@ -50,6 +51,8 @@ pub(super) struct DocumentChanges {
     pub(super) has_unlisted_deletions: bool,
     /// For a restore, the changes that were made after the backup.
     pub(super) newer_changes: NewerByCollection,
+    /// The last document that the operations wrote.
+    pub(super) last_written: Option<StoredDocument>,
     /// The value of the counter after an increment.
     pub(super) counter: Option<i64>,
     /// The warnings for documents that their owner no longer declares.
@@ -123,6 +126,10 @@ impl<'a> Writes<'a> {
             let (key, increment) = &**counter;
             self.increment(key, increment)?;
         }
+        self.written.last_written = self.written.last_document();
+        if let Command::Queue(command) = &self.entry.command {
+            self.apply_queue_command(command)?;
+        }
         if !self.ownership_conflicts.is_empty() {
             return Err(Rejection::owned(&self.ownership_conflicts));
         }
@@ -182,6 +189,9 @@ impl<'a> Writes<'a> {
         let Some(rules) = &self.entry.options.restore_rules else {
             return Ok(false);
         };
+        if self.is_message(key) {
+            return Ok(rules.skips_message(self.ledger, key, self.entry.at)?);
+        }
         let is_protected = keeps_newer(self.state, key);
         let counts = &mut self.written.newer_changes;
         let kept = rules.kept_change(self.ledger, document, is_protected, self.entry.at, counts)?;
@@ -225,6 +235,7 @@ impl<'a> Writes<'a> {
         let is_unchanged = versions.current.as_ref().is_some_and(|existing| {
             let expires = document.expires_at;
             existing.data == data
+                && existing.head.delivery == document.delivery
                 && (expires.is_none() || expires == existing.head.expires_at)
                 && !self.restores_later_version(&key, &existing.head)
         });
@@ -242,11 +253,15 @@ impl<'a> Writes<'a> {
         let Some(ttl) = self.validate(&document, &data, pointer) else {
             return Ok(());
         };
+        if !self.check_delivery(&key, &document, pointer) {
+            return Ok(());
+        }
         // A restored document may have been written before its collection had a `ttl`.
         let ttl = ttl.filter(|_| self.restored_authorship(&key).is_none());
-        let expires_at = document.expires_at.or_else(|| self.expiry_after(ttl?));
+        let expires_at = self.expiry_of(&document, ttl);
         self.forget_legacy_deletion(&key)?;
         let head = self.store(key, versions, data, expires_at)?;
+        head.delivery = document.delivery;
         if let Some(redeclaration) = redeclaration {
             head.declarations = redeclaration.records;
         }
@@ -345,6 +360,13 @@ impl<'a> Writes<'a> {
                 .map_or(self.entry.at, |existing| existing.head.created_at),
             updated_at: self.time_after(previous_time),
             expires_at,
+            delivery: current
+                .as_ref()
+                .and_then(|existing| existing.head.delivery.clone()),
+            is_restored_message: current
+                .as_ref()
+                .is_some_and(|existing| existing.head.is_restored_message)
+                || self.entry.is_restore() && self.is_message(&key),
             file,
         };
         if let Some(authorship) = self.restored_authorship(&key) {
@@ -450,7 +472,10 @@ impl<'a> Writes<'a> {
         let versions = self.checked_versions(&key)?;
         let Some(existing) = &versions.current else {
             // A restore deletes documents that the configuration file may or may not have created.
-            if self.entry.options.identity.is_some() {
+            // For a module, deleting a missing document succeeds, so its messages must be sent.
+            if self.entry.options.identity.is_some()
+                || matches!(self.entry.command, Command::Queue(_))
+            {
                 return Ok(());
             }
             return Err(Rejection::NotFound(key));
@@ -577,8 +602,12 @@ impl DocumentChanges {
             })
     }
 
-    /// The last written document.
-    pub(super) fn document(&self) -> Option<StoredDocument> {
+    /// The documents whose records change.
+    pub(super) fn documents(&self) -> impl Iterator<Item = (&Key, &Versions)> {
+        self.redeclared.iter().chain(&self.documents)
+    }
+
+    fn last_document(&self) -> Option<StoredDocument> {
         let (key, versions) = self.documents.last_key_value()?;
         let record = versions.current.clone()?;
         Some(StoredDocument::from_record(key.clone(), *record))
@@ -588,8 +617,7 @@ impl DocumentChanges {
         for index_key in &self.stale_index_keys {
             batch.delete(index_key.as_slice());
         }
-        let documents = self.redeclared.iter().chain(&self.documents);
-        let records = documents.chain(&self.deletion_records);
+        let records = self.documents().chain(&self.deletion_records);
         for (key, Versions { stored, current }) in records {
             for index_key in stored.iter().flat_map(|record| record.head.indexes(key)) {
                 batch.delete(index_key);

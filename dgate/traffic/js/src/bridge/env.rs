@@ -27,6 +27,11 @@ pub(crate) fn object<'js>(ctx: &Ctx<'js>, vm: &Vm<'js>, env: &Env) -> Result<Obj
             Binding::Collection(collection) => {
                 export(vm, "dgate:workers/kv", "open")?.invoke((collection.as_str(),))?
             }
+            Binding::Queue(binding) => {
+                let delay = binding.delay.map(|delay| delay.as_secs_f64());
+                export(vm, "dgate:queues/producer", "open")?
+                    .invoke((binding.queue.as_str(), delay))?
+            }
             Binding::Module(module) => {
                 export(vm, BINDINGS, "service")?.invoke((name.as_str(), module.as_str()))?
             }
@@ -59,7 +64,7 @@ pub(crate) fn object<'js>(ctx: &Ctx<'js>, vm: &Vm<'js>, env: &Env) -> Result<Obj
 }
 
 /// Loads an optional built-in module and returns one of its exported functions.
-fn export<'js>(vm: &Vm<'js>, module: &str, name: &str) -> Result<Function<'js>> {
+pub(crate) fn export<'js>(vm: &Vm<'js>, module: &str, name: &str) -> Result<Function<'js>> {
     let load = vm.glue()?.load.clone();
     let exports: Object = load.invoke((module,))?;
     exports.get(name)

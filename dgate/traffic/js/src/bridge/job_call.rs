@@ -1,4 +1,4 @@
-//! Implements `ctx.next(request, { service })` for scheduled jobs. A job has no client request, so
+//! Implements `ctx.next(request, { service })` for scheduled jobs and consumers. A job has no client request, so
 //! each call creates a new `Exchange` without an IP address or a consumer.
 
 use super::framing::set_header;
@@ -31,8 +31,7 @@ pub(super) fn begin<'js>(
     let call = vm.call(ctx, "ctx.next")?;
     let name = service_name(ctx, &call, init.as_ref())?;
     let (Some(input), Some(name)) = (input, name) else {
-        let message =
-            "ctx.next: a scheduled job has no route: write `ctx.next(request, { service })`";
+        let message = "ctx.next: a job has no route: write `ctx.next(request, { service })`";
         return Err(Exception::throw_type(ctx, message));
     };
     let service = services(&name).map_err(|reason| {
@@ -93,10 +92,7 @@ async fn send(
     let result = service.answer_in(exchange.clone(), request).await;
     let response = result.unwrap_or_else(|error| {
         let error = Error::classify(error);
-        let message = format!(
-            "ctx.next failed in a scheduled run: {}: {error}",
-            error.code()
-        );
+        let message = format!("ctx.next failed in a job: {}: {error}", error.code());
         call.module.log(&call.exchange(), "warn", &message);
         problem(&error, exchange.id())
     });

@@ -1,7 +1,7 @@
 // The `dgate/state` module: access to collections of JSON documents. `state_request.rs` parses and executes the
 // requests.
 
-import { tag } from "dgate:idl";
+import { load, tag } from "dgate:idl";
 import native from "dgate:native";
 
 function parseDocument({ id, data, version, revision }) {
@@ -9,6 +9,10 @@ function parseDocument({ id, data, version, revision }) {
   if (revision !== undefined) document.revision = revision;
   return document;
 }
+
+const producer = () => load("dgate:queues/producer");
+
+const messagesIn = (options) => (options?.send === undefined ? undefined : producer().encodeSendOption(options.send));
 
 class Collection {
   #name;
@@ -24,7 +28,7 @@ class Collection {
   async put(id, data, options) {
     const json = JSON.stringify(data);
     if (json === undefined) throw new TypeError("a value without a JSON form cannot be stored");
-    return parseDocument(await native.stateRequest(this.#name, { method: "put", id: String(id), json, options }));
+    return parseDocument(await native.stateRequest(this.#name, { method: "put", id: String(id), json, options, send: messagesIn(options) }));
   }
 
   async increment(id, options = {}) {
@@ -32,13 +36,19 @@ class Collection {
   }
 
   async delete(id, options) {
-    await native.stateRequest(this.#name, { method: "delete", id: String(id), options });
+    await native.stateRequest(this.#name, { method: "delete", id: String(id), options, send: messagesIn(options) });
   }
 
   async list(options) {
     const { items, next } = await native.stateRequest(this.#name, { method: "list", options });
     return { items: items.map(parseDocument), next };
   }
+
+  send(body, options) { return producer().open(this.#name).send(body, options); }
+
+  sendBatch(messages, options) { return producer().open(this.#name).sendBatch(messages, options); }
+
+  metrics() { return producer().open(this.#name).metrics(); }
 }
 
 tag(Collection);

@@ -31,6 +31,18 @@ struct CollectionAccess {
 }
 
 impl CollectionAccess {
+    /// Like [`Self::resolve`], for sending to a queue, which its binding also allows.
+    fn resolve_queue(call: &Call, name: &str) -> std::result::Result<Self, StoreError> {
+        if !call.module.env.has_queue(name) {
+            return Self::resolve(call, name)?.writable();
+        }
+        Ok(Self {
+            namespace: call.module.namespace.to_string(),
+            collection: name.to_owned(),
+            is_cross_namespace: false,
+        })
+    }
+
     fn resolve(call: &Call, name: &str) -> std::result::Result<Self, StoreError> {
         let permissions = &call.module.permissions.state;
         if let Some(names) = permissions
@@ -85,7 +97,7 @@ fn start_request<'js>(
 ) -> Result<Promise<'js>> {
     let vm = vm(&ctx)?;
     let owner = vm.call(&ctx, "dgate/state")?;
-    let request = StateRequest::parse(&request)?;
+    let mut request = StateRequest::parse(&request)?;
     // Check this outside the future, which is never polled if the hook returns without awaiting it.
     let allowed = if request.is_write() {
         owner.check_side_effect("changing documents")
@@ -95,7 +107,14 @@ fn start_request<'js>(
     let call = owner.clone();
     let work = async move {
         allowed.map_err(|message| StoreError::new("forbidden", message))?;
-        let access = CollectionAccess::resolve(&call, &name)?;
+        let access = if request.is_for_producer() {
+            CollectionAccess::resolve_queue(&call, &name)?
+        } else {
+            CollectionAccess::resolve(&call, &name)?
+        };
+        for queue in request.queues_mut() {
+            *queue = CollectionAccess::resolve_queue(&call, queue)?.collection;
+        }
         if request.needs_catch_up() {
             call.gateway.state(&call.module).catch_up().await?;
         }

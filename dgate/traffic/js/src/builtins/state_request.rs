@@ -3,11 +3,12 @@
 
 use crate::engine::operation::{IntoObject, OperationError, Outcome};
 use crate::engine::store::{
-    DocumentPath, DocumentStore, Precondition, Query, StateFailure, StateRecord, StoreError,
-    check_id, read_increment,
+    DocumentPath, DocumentStore, DocumentWrite, NewMessage, Precondition, Query, StateFailure,
+    StateRecord, StoreError, check_id, read_delay, read_increment,
 };
 use crate::engine::text::{JsonText, Text};
 use dgate_model::resource::Increment;
+use dgate_model::resource::queue::{MAX_BATCH_BYTES, MAX_BATCH_MESSAGES};
 use rquickjs::{Coerced, Ctx, Exception, FromJs, Object, Result, Value};
 use serde_json::{Value as Json, json};
 use std::time::Duration;
@@ -21,6 +22,8 @@ const MAX_SAFE_INTEGER: f64 = 9_007_199_254_740_991.0;
 pub(crate) struct StateRequest {
     action: Action,
     id: String,
+    /// The messages that commit together with the action.
+    messages: Vec<NewMessage>,
     is_consistent: bool,
     returns_revision: bool,
 }
@@ -37,10 +40,12 @@ enum Action {
     List(Query),
     /// Lists only keys, because the values could exhaust the engine's memory.
     Keys(Query),
+    Send,
+    Metrics,
 }
 
 impl StateRequest {
-    /// Reads `{method, id, json, options}`, where `json` is the document or the increment.
+    /// Reads `{method, id, json, options, send}`, where `json` is the document or the increment.
     pub(crate) fn parse(request: &Object<'_>) -> Result<Self> {
         let ctx = request.ctx();
         let method: String = request.get("method")?;
@@ -64,11 +69,18 @@ impl StateRequest {
             "delete" => Action::Delete(options.precondition()?),
             "list" => Action::List(options.query()?),
             "keys" => Action::Keys(options.query()?),
+            "send" => Action::Send,
+            "metrics" => Action::Metrics,
             _ => return Err(Exception::throw_type(ctx, "unknown collection method")),
         };
+        let send: Option<Vec<Object<'_>>> = request.get("send")?;
+        if request.contains_key("send")? {
+            options.known_names.push("send");
+        }
         let id: Option<Text> = request.get("id")?;
         let parsed = Self {
             id: id.map(|id| id.0).unwrap_or_default(),
+            messages: read_messages(ctx, &send.unwrap_or_default())?,
             is_consistent: options.flag("consistent")?,
             returns_revision: !matches!(action, Action::Delete(_)) && options.flag("revision")?,
             action,
@@ -78,7 +90,20 @@ impl StateRequest {
     }
 
     pub(crate) fn is_write(&self) -> bool {
-        !matches!(self.action, Action::Get | Action::List(_) | Action::Keys(_))
+        !matches!(
+            self.action,
+            Action::Get | Action::List(_) | Action::Keys(_) | Action::Metrics
+        )
+    }
+
+    /// Whether a queue's binding is enough to allow this request.
+    pub(crate) fn is_for_producer(&self) -> bool {
+        matches!(self.action, Action::Send | Action::Metrics)
+    }
+
+    /// The queues that get messages.
+    pub(crate) fn queues_mut(&mut self) -> impl Iterator<Item = &mut String> {
+        self.messages.iter_mut().map(|message| &mut message.queue)
     }
 
     /// Returns whether this is a consistent read, for which the node must first catch up with the
@@ -104,22 +129,50 @@ impl StateRequest {
                 condition,
                 ttl,
             } => {
-                let size = data.len();
-                if size > MAX_DOCUMENT_BYTES {
-                    let message = format!("data has {size} bytes, more than {MAX_DOCUMENT_BYTES}");
-                    return Err(StoreError::new("too_large", message).into());
-                }
+                check_size(&data)?;
                 check_id(path.id)?;
-                to_json(store.write(path, data, condition, ttl).await?)
+                if self.messages.is_empty() {
+                    return Ok(to_json(store.write(path, data, condition, ttl).await?));
+                }
+                let data = Some(data);
+                let write = DocumentWrite {
+                    path,
+                    data,
+                    condition,
+                    ttl,
+                };
+                let written = store.send(namespace, self.messages, Some(write)).await?;
+                written.map_or(Json::Null, to_json)
             }
             Action::Increment(increment) => {
                 check_id(path.id)?;
                 store.add(path, &increment).await?.into()
             }
-            Action::Delete(condition) => {
+            Action::Delete(condition) if self.messages.is_empty() => {
                 store.remove(path, condition).await?;
                 Json::Null
             }
+            Action::Delete(condition) => {
+                let write = DocumentWrite {
+                    path,
+                    data: None,
+                    condition,
+                    ttl: None,
+                };
+                store.send(namespace, self.messages, Some(write)).await?;
+                Json::Null
+            }
+            Action::Send => {
+                store.send(namespace, self.messages, None).await?;
+                // The messages are stored, so the call must not fail any more.
+                json!(
+                    store
+                        .queue_metrics(namespace, collection)
+                        .await
+                        .unwrap_or_default()
+                )
+            }
+            Action::Metrics => json!(store.queue_metrics(namespace, collection).await?),
             Action::List(query) => {
                 let page = store.page(namespace, collection, query).await?;
                 let items: Vec<_> = page.items.into_iter().map(to_json).collect();
@@ -132,6 +185,39 @@ impl StateRequest {
             }
         })
     }
+}
+
+fn check_size(data: &str) -> std::result::Result<(), StoreError> {
+    let size = data.len();
+    if size > MAX_DOCUMENT_BYTES {
+        let message = format!("data has {size} bytes, more than {MAX_DOCUMENT_BYTES}");
+        return Err(StoreError::new("too_large", message));
+    }
+    Ok(())
+}
+
+/// Reads the messages that `queues/producer.ts` has encoded.
+fn read_messages<'js>(ctx: &Ctx<'js>, encoded: &[Object<'js>]) -> Result<Vec<NewMessage>> {
+    let fail = |error: StoreError| throw(ctx, error.into());
+    let mut messages = Vec::new();
+    let mut bytes = 0;
+    for message in encoded {
+        let JsonText(data) = message.get("json")?;
+        check_size(&data).map_err(fail)?;
+        bytes += data.len();
+        if bytes > MAX_BATCH_BYTES || messages.len() == MAX_BATCH_MESSAGES {
+            let mebibytes = MAX_BATCH_BYTES >> 20;
+            let message = format!(
+                "one call sends at most {MAX_BATCH_MESSAGES} messages and {mebibytes} MiB: split it"
+            );
+            return Err(fail(StoreError::new("too_large", message)));
+        }
+        let Text(queue) = message.get("queue")?;
+        let seconds = message.get::<_, Value<'js>>("delaySeconds")?.as_number();
+        let delay = read_delay(seconds).map_err(fail)?;
+        messages.push(NewMessage { queue, data, delay });
+    }
+    Ok(messages)
 }
 
 fn document_json(record: StateRecord, with_revision: bool) -> Json {

@@ -13,13 +13,18 @@ use dgate_model::shipped;
 /// Returns a module's hooks and the function that handles requests.
 ///
 /// # Errors
-/// Fails if the exports conflict with the `api` or `schedule` setting.
+/// Fails if the exports conflict with the `api`, `schedule` or `consumes` setting.
 pub(super) fn choose(module: &Module, exports: Exports) -> Result<(HookSet, Hook), Fault> {
     let fault = |detail: &str| Err(Fault::new(&module.name, None, detail));
     let is_workers = module.api == ModuleApi::Workers;
     if !module.schedule.is_empty() && !exports.scheduled {
         return fault(
             "the module has a `schedule`, but no `scheduled` handler: add `export default { scheduled(event, env, ctx) {…} }`",
+        );
+    }
+    if !module.consumes.is_empty() && !exports.queue {
+        return fault(
+            "the module has `consumes`, but no `queue` handler: add `export default { queue(batch, env, ctx) {…} }`",
         );
     }
     if is_workers && exports.fetch && exports.hooks.contains(HookSet::REQUEST_HANDLER) {
@@ -47,6 +52,7 @@ pub(super) fn may_call_services(module: &Module, exports: &Exports) -> bool {
         || exports.authenticate
         || exports.request_complete
         || exports.scheduled
+        || !module.consumes.is_empty()
 }
 
 /// Returns the error for an exported `fetch` that is never called.

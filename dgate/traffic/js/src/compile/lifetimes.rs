@@ -57,7 +57,7 @@ pub(super) fn background_identities(modules: &[(String, Arc<JsModule>)]) -> Vec<
 fn has_entry_point(module: &Inner) -> bool {
     let exports = module.group.exports().get(module.meta.index);
     let observes = exports.is_some_and(|exports| exports.request_complete || exports.token_cost);
-    module.exports != HookSet::NONE || module.scheduled || observes
+    module.exports != HookSet::NONE || module.scheduled || module.is_consumer || observes
 }
 
 /// Returns whether any module may define a custom `then`. A false positive only makes promises

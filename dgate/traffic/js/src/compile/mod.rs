@@ -448,7 +448,7 @@ impl Engine {
             if self.services.lacks_state {
                 metrics.has_stand_in_stores.store(true, Relaxed);
             }
-            metrics.init_counters(hooks, handler, !module.schedule.is_empty());
+            metrics.init_counters(hooks, handler, module);
             let cache_owner = CacheOwner {
                 namespace: namespace.to_owned(),
                 private_module: module.private.then(|| module.name.clone()),
@@ -488,6 +488,7 @@ impl Engine {
                 assets: member.assets(hooks),
                 handler,
                 scheduled: exports.scheduled,
+                is_consumer: !module.consumes.is_empty(),
                 is_v1: member.is_v1(),
                 may_use_sent_request: sent_request::may_be_used(member, hooks),
                 has_tracer,

@@ -7,7 +7,7 @@ use super::{Fault, legacy, usage};
 use crate::builtins;
 use dgate_model::code_store::CodeKey;
 use dgate_model::input::source_map::InlineMap;
-use dgate_model::resource::{Language, Module, ModuleApi};
+use dgate_model::resource::{EnvValue, Language, Module, ModuleApi};
 use dgate_model::shipped;
 use dgate_typescript::{Transpiled, transpile_for_engine};
 use std::sync::Arc;
@@ -91,6 +91,16 @@ fn transpile(module: &Module) -> Result<Transpiled, Vec<Fault>> {
 /// module, and delays no request.
 fn prepare_builtins(module: &Module, transpiled: &Transpiled) {
     builtins::prepare_for(&transpiled.usage.mentions);
+    if !module.consumes.is_empty() {
+        builtins::prepare("dgate:queues/batch");
+    }
+    if module
+        .env
+        .values()
+        .any(|value| matches!(value, EnvValue::Queue(_)))
+    {
+        builtins::prepare("dgate:queues/producer");
+    }
     for specifier in specifiers(transpiled) {
         let legacy = builtins::v1::import(specifier).filter(|_| module.api == ModuleApi::V1);
         builtins::prepare(legacy.unwrap_or(specifier));

@@ -124,6 +124,8 @@ pub(crate) struct Exports {
     pub(crate) fetch: bool,
     /// Whether the module handles `scheduled`, with a method or an event listener.
     pub(crate) scheduled: bool,
+    /// The same for `queue`.
+    pub(crate) queue: bool,
     pub(crate) authenticate: bool,
     pub(crate) request_complete: bool,
     pub(crate) token_cost: bool,

@@ -5,6 +5,7 @@ use super::database::Database;
 use dgate_core::Exchange;
 use dgate_core::internal::exchange::redact;
 use dgate_core::internal::secrets::{Registration, Scope, hide};
+use dgate_model::resource::queue::QueueBinding;
 use dgate_model::resource::{Env as Declared, EnvValue};
 use parking_lot::RwLock;
 use std::borrow::Cow;
@@ -24,6 +25,7 @@ pub(crate) enum Binding {
     /// Serialized JSON.
     Json(String),
     Collection(String),
+    Queue(QueueBinding),
     Assets(Arc<crate::assets::Site>),
     Module(String),
     Hyperdrive(Arc<Database>),
@@ -124,6 +126,7 @@ impl Env {
                 EnvValue::Module(module) => Binding::Module(module.clone()),
                 EnvValue::Unsupported(kind) => Binding::Unsupported(kind.clone()),
                 EnvValue::Collection(collection) => Binding::Collection(collection.clone()),
+                EnvValue::Queue(binding) => Binding::Queue(binding.clone()),
                 EnvValue::Hyperdrive(secret) => {
                     Binding::Hyperdrive(Arc::new(Database::from_url(secrets(secret)?)))
                 }
@@ -145,6 +148,12 @@ impl Env {
     /// Returns the values of all bound secrets.
     pub(crate) fn secrets(&self) -> impl Iterator<Item = &str> {
         secrets_in(&self.values)
+    }
+
+    /// Whether a binding sends to this queue.
+    pub(crate) fn has_queue(&self, queue: &str) -> bool {
+        let mut values = self.values.values();
+        values.any(|value| matches!(value, Binding::Queue(binding) if binding.queue == queue))
     }
 
     /// Whether a binding refers to this collection.

@@ -22,6 +22,7 @@ pub(crate) enum Hook {
     ErrorHandler,
     Fetch,
     Scheduled,
+    Queue,
     Authenticate,
     RequestComplete,
     TokenCost,
@@ -32,6 +33,7 @@ impl Hook {
         match self {
             Self::Fetch => "fetch",
             Self::Scheduled => "scheduled",
+            Self::Queue => "queue",
             Self::Authenticate => "authenticate",
             Self::RequestComplete => "requestComplete",
             Self::TokenCost => "tokenCost",

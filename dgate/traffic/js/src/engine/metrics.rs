@@ -16,6 +16,7 @@ use dgate_core::hook::HookSet;
 use dgate_core::internal::gateway::Owner;
 use dgate_core::internal::metrics::{MetricFamily, own_tally};
 use dgate_core::metrics::{Names, Subject, Tally};
+use dgate_model::resource::Module;
 use metrics::{Counter, Gauge, Histogram, Label, counter, gauge, histogram};
 use parking_lot::Mutex;
 use std::collections::BTreeMap;
@@ -117,7 +118,7 @@ impl ModuleMetrics {
 
     /// Declares the counters for these hooks, so that they are exported as 0 before the first
     /// failure.
-    pub(crate) fn init_counters(&self, hooks: HookSet, handler: Hook, is_scheduled: bool) {
+    pub(crate) fn init_counters(&self, hooks: HookSet, handler: Hook, module: &Module) {
         let exported = (0..HOOKS.len()).filter(|index| hooks.contains(Hook::set(*index)));
         let names = exported.map(|index| {
             if index == Hook::RequestHandler as usize {
@@ -127,8 +128,11 @@ impl ModuleMetrics {
             }
         });
         let mut all: Vec<_> = names.map(errors).collect();
-        if is_scheduled {
+        if !module.schedule.is_empty() {
             all.extend([errors(Hook::Scheduled.name()), SKIPPED]);
+        }
+        if !module.consumes.is_empty() {
+            all.push(errors(Hook::Queue.name()));
         }
         // A library module has no hooks, so it needs no counters.
         if !all.is_empty() {

@@ -5,6 +5,7 @@
 use async_trait::async_trait;
 use dgate_core::exchange::Identity;
 use dgate_model::config::{Diagnostic, Node};
+use dgate_model::resource::queue::MAX_DELAY;
 use dgate_model::resource::{Increment, Key, document_id_error};
 use parking_lot::RwLock;
 use serde_json::Value as Json;
@@ -134,6 +135,47 @@ impl Precondition {
     }
 }
 
+/// A message to send.
+pub struct NewMessage {
+    pub queue: String,
+    /// The document as JSON.
+    pub data: String,
+    pub delay: Duration,
+}
+
+/// Reads the `delaySeconds` of a message or a retry.
+pub(crate) fn read_delay(seconds: Option<f64>) -> Result<Duration, StoreError> {
+    let delay = seconds.and_then(|seconds| Duration::try_from_secs_f64(seconds).ok());
+    delay
+        .filter(|delay| *delay <= MAX_DELAY.get())
+        .ok_or_else(|| {
+            let message = format!(
+                "delaySeconds must be a number from 0 to {}",
+                MAX_DELAY.as_secs()
+            );
+            StoreError::new("invalid", message)
+        })
+}
+
+/// A write that commits together with messages.
+pub struct DocumentWrite<'a> {
+    pub path: DocumentPath<'a>,
+    /// `None` deletes the document.
+    pub data: Option<String>,
+    pub condition: Precondition,
+    pub ttl: Option<Duration>,
+}
+
+/// The messages of a queue, except for dead letters. `dgate.d.ts` describes the fields.
+#[derive(Default, serde::Serialize)]
+#[serde(rename_all = "camelCase")]
+pub struct QueueMetrics {
+    pub backlog_count: u64,
+    pub backlog_bytes: u64,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub oldest_message_timestamp: Option<u64>,
+}
+
 /// A failed operation of a [`DocumentStore`].
 pub struct StateFailure {
     pub error: StoreError,
@@ -181,6 +223,24 @@ pub trait DocumentStore: Send + Sync + 'static {
         query: Query,
     ) -> Result<RecordPage, StoreError>;
 
+    /// Commits messages, and perhaps a write, together or not at all. Returns the written document.
+    async fn send(
+        &self,
+        _namespace: &str,
+        _messages: Vec<NewMessage>,
+        _write: Option<DocumentWrite<'_>>,
+    ) -> Result<Option<StateRecord>, StateFailure> {
+        Err(no_queues().into())
+    }
+
+    async fn queue_metrics(
+        &self,
+        _namespace: &str,
+        _queue: &str,
+    ) -> Result<QueueMetrics, StoreError> {
+        Err(no_queues())
+    }
+
     /// Whether modules of other namespaces may read the collection.
     async fn is_public(&self, _namespace: &str, _collection: &str) -> bool {
         false
@@ -204,6 +264,13 @@ pub trait DocumentStore: Send + Sync + 'static {
     ) -> Result<Vec<QuotaUsage>, StoreError> {
         Ok(Vec::new())
     }
+}
+
+fn no_queues() -> StoreError {
+    StoreError::new(
+        "not_found",
+        "there are no queues here: run the module in a gateway that declares the queue",
+    )
 }
 
 /// A consumer's usage of one quota in the current period. `dgate.d.ts` describes the fields.

@@ -3,6 +3,7 @@
 mod arguments;
 mod assets;
 mod authenticate;
+mod batch;
 mod callees;
 mod complete;
 mod cost;
@@ -14,6 +15,8 @@ mod invoke;
 mod layer;
 mod results;
 mod scheduled;
+
+pub use batch::{BatchEngine, Decision, DeliveredMessage, QueueBatch};
 
 use crate::bridge::body_buffer::{BodyBackup, BodyCursor, BodySource};
 use crate::bridge::dropped_headers::watch_request;
@@ -63,6 +66,8 @@ pub(super) struct Inner {
     /// The hook that serves as the request handler: `requestHandler` or `fetch`.
     pub(super) handler: Hook,
     pub(super) scheduled: bool,
+    /// Whether the module has `consumes`.
+    pub(super) is_consumer: bool,
     /// Whether the module uses `api: v1`.
     pub(super) is_v1: bool,
     /// Whether the response modifier or error handler may access `ctx.request`.

@@ -27,7 +27,7 @@ enum Activity {
     Idle,
 }
 
-/// The runtime for the timers and connections of all scheduled runs. It never shuts down, because
+/// The runtime for the timers and connections of all scheduled runs and batches. It never shuts down, because
 /// `fetch` pools connections between runs.
 static RUNTIME: LazyLock<std::io::Result<Runtime>> = LazyLock::new(|| {
     Builder::new_multi_thread()
@@ -37,12 +37,23 @@ static RUNTIME: LazyLock<std::io::Result<Runtime>> = LazyLock::new(|| {
         .build()
 });
 
+pub(super) fn job_runtime() -> Result<&'static Runtime, CallError> {
+    RUNTIME
+        .as_ref()
+        .map_err(|error| CallError::Internal(format!("cannot start a thread: {error}")))
+}
+
 // Needed by `dgate-control` and other inner crates that run scheduled jobs.
 #[doc(hidden)]
 impl JsModule {
     /// Whether the module has a `scheduled` handler.
     pub fn is_scheduled(&self) -> bool {
         self.0.scheduled
+    }
+
+    /// Whether a schedule or a queue can run the module, outside any request.
+    pub fn is_job(&self) -> bool {
+        self.0.scheduled || self.0.is_consumer
     }
 
     /// Returns a copy of the module that can call these services in scheduled runs.
@@ -58,9 +69,7 @@ impl JsModule {
     /// # Errors
     /// The function threw, or exceeded a limit.
     pub fn run_scheduled(&self, cron: &str, time: i64) -> Result<(), CallError> {
-        let job_runtime = RUNTIME
-            .as_ref()
-            .map_err(|error| CallError::Internal(format!("cannot start a thread: {error}")))?;
+        let job_runtime = job_runtime()?;
         let meta = &self.0.meta;
         let started_at = std::time::Instant::now();
         let call = Call::new(

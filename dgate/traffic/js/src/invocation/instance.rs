@@ -208,6 +208,11 @@ impl EngineInstance {
         self.resources.is_retired()
     }
 
+    /// Whether the engine may take another call.
+    pub(crate) fn is_usable(&self) -> bool {
+        !self.is_retired() && !self.resources.is_broken()
+    }
+
     /// Stops counting an invocation in [`Occupancy::awaited`].
     #[inline]
     pub(super) fn remove_awaited(&self) {
@@ -448,6 +453,7 @@ impl EngineInstance {
                     authenticate: hooks[Hook::Authenticate as usize].is_some(),
                     request_complete: hooks[Hook::RequestComplete as usize].is_some(),
                     token_cost: hooks[Hook::TokenCost as usize].is_some(),
+                    queue: hooks[Hook::Queue as usize].is_some(),
                     scheduled: hooks[Hook::Scheduled as usize].is_some(),
                 }
             });

@@ -131,7 +131,7 @@ pub(super) fn load<'js>(
         vm.exports.borrow_mut().push(exports);
     }
     for (index, functions) in hooks.iter_mut().enumerate() {
-        for hook in [Hook::Fetch, Hook::Scheduled] {
+        for hook in [Hook::Fetch, Hook::Scheduled, Hook::Queue] {
             if functions[hook as usize].is_none() {
                 functions[hook as usize] = workers::listener(&vm, hook, index)?;
             }
@@ -203,6 +203,7 @@ fn functions<'js>(exports: &Object<'js>) -> rquickjs::Result<HookFunctions<'js>>
             }
         }
     }
-    hooks.extend([fetch, exported(exports, Hook::Scheduled.name())?]);
+    let scheduled = exported(exports, Hook::Scheduled.name())?;
+    hooks.extend([fetch, scheduled, exported(exports, Hook::Queue.name())?]);
     Ok(hooks)
 }

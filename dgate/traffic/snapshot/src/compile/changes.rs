@@ -57,7 +57,12 @@ impl<'a> Changes<'a> {
                 }
                 (Kind::Route | Kind::Domain | Kind::Stream, _)
                 | (Kind::Service | Kind::Secret, None) => continue,
-                (Kind::Collection, _) if state.get(key).is_some() => continue,
+                (Kind::Collection, _)
+                    if state.get(key).is_some()
+                        && state.queue(key).is_some() == base.state.queue(key).is_some() =>
+                {
+                    continue;
+                }
                 (Kind::Consumer, _) if !may_leave_scope(old, state.get(key)) => continue,
                 (Kind::Service | Kind::Secret, Some(old)) => replaced.insert(Arc::as_ptr(old)),
                 (Kind::Consumer, _) => removed_consumers.insert((namespace, key.name.as_str())),

@@ -27,7 +27,12 @@ impl Compilation<'_> {
                 self.invalid(key, join(pointer, name), detail);
                 continue;
             }
-            if let Some(dependency) = value.needs(&key.namespace) {
+            if let EnvValue::Queue(binding) = value {
+                if let Some(detail) = binding.delay_problem() {
+                    self.invalid(key, join(&join(pointer, name), "delay"), detail);
+                }
+                self.check_queue(key, join(pointer, name), &binding.queue);
+            } else if let Some(dependency) = value.needs(&key.namespace) {
                 self.check_dependency(key, join(pointer, name), dependency);
             }
         }

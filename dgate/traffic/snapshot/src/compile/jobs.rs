@@ -1,6 +1,6 @@
-//! Lets scheduled jobs, which are JavaScript modules run on a cron schedule, call the services in
-//! their namespace. Each call passes through the service's plugins. Plugins expect a route, so the
-//! job gets a synthetic one.
+//! Lets jobs, which are JavaScript modules that a cron schedule or a queue starts, call the services
+//! in their namespace. Each call passes through the service's plugins. Plugins expect a route, so
+//! the job gets a synthetic one.
 
 use super::references::NamespaceServices;
 use super::route_info::add_referenced_services;
@@ -14,6 +14,7 @@ use dgate_core::internal::placeholder::RequestParts;
 use dgate_core::{Pipeline, Upstream};
 use dgate_js::JsModule;
 use dgate_model::problem::Problem;
+use dgate_model::resource::queue::ConsumedQueue;
 use dgate_model::resource::{Key, Kind, Overlap, Spec};
 use std::sync::Arc;
 use tower_layer::Layer;
@@ -23,6 +24,14 @@ pub struct Job {
     pub module: JsModule,
     /// What to do if the previous run has not finished.
     pub overlap: Overlap,
+}
+
+/// A live module that consumes a queue.
+pub struct QueueConsumer {
+    /// The queue's collection.
+    pub queue: Key,
+    pub settings: ConsumedQueue,
+    pub module: JsModule,
 }
 
 /// The services that the jobs of a namespace can call.
@@ -62,7 +71,7 @@ impl Compilation<'_> {
         };
         let stored = self.state.of_kind_in_namespace(Kind::Module, namespace);
         let mut compiled = stored.filter_map(|(key, _)| modules.compiled.get(&key.name));
-        compiled.any(|module| module.is_scheduled() && module.may_call_services())
+        compiled.any(|module| module.is_job() && module.may_call_services())
     }
 }
 
@@ -85,6 +94,24 @@ impl Snapshot {
         Some(Job {
             module: self.module(key)?.with_job_services(services),
             overlap: spec.overlap,
+        })
+    }
+
+    /// Returns the consumers that can run.
+    pub fn queue_consumers(&self) -> impl Iterator<Item = QueueConsumer> {
+        let modules = self.artifacts.state.of_kind(Kind::Module);
+        modules.flat_map(move |(key, stored)| {
+            let consumes = match &stored.spec {
+                Spec::Module(module) => &module.consumes[..],
+                _ => &[],
+            };
+            consumes.iter().filter_map(move |settings| {
+                Some(QueueConsumer {
+                    queue: Key::new(Kind::Collection, &*key.namespace, &*settings.queue),
+                    settings: settings.clone(),
+                    module: self.job(key)?.module,
+                })
+            })
         })
     }
 }

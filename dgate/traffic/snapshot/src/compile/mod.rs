@@ -48,6 +48,7 @@ mod plugin_paths;
 mod plugin_schemas;
 mod plugins;
 mod preload;
+mod queues;
 mod references;
 mod reordered;
 mod rollout_changes;
@@ -85,7 +86,7 @@ pub(super) use domains::{Domains, MatchedDomain};
 pub use env::module_hooks;
 use http::Method;
 #[cfg(feature = "js")]
-pub use jobs::Job;
+pub use jobs::{Job, QueueConsumer};
 pub use matching::Matching;
 use modules::ModuleArtifacts;
 pub(super) use modules::ModuleWithoutHooks;
@@ -148,6 +149,8 @@ pub struct Compiler {
     pub http_ports: Option<Vec<u16>>,
     /// Whether no other node can serve the configuration on ports that `http_ports` lacks.
     pub is_only_node: bool,
+    /// Whether a restart loses all documents, although the gateway serves real clients.
+    pub lacks_storage: bool,
     /// Whether a trusted proxy may serve HTTPS instead.
     pub is_behind_proxy: bool,
     /// Whether `proxy.tls.acme` was configured at startup without `on_demand`, which would support
@@ -244,6 +247,7 @@ impl Compiler {
             has_stream_listeners: false,
             http_ports: None,
             is_only_node: false,
+            lacks_storage: false,
             is_behind_proxy: false,
             has_acme: false,
             settings_references: Vec::new(),
@@ -474,6 +478,7 @@ impl<'a> Compilation<'a> {
         for kind in [Kind::Secret, Kind::Collection] {
             for (key, _) in self.changed(kind) {
                 self.namespace_of(key);
+                self.check_durability(key);
             }
         }
         for (key, stored) in self.changed(Kind::Service) {

@@ -2,6 +2,7 @@
 //! module of a namespace has changed, all are reused with their runtimes.
 
 use super::Compilation;
+use super::queues::QueueConsumers;
 use super::rollout_changes::{modules_given_secrets, reconfigured_modules};
 use super::secrets::are_same_versions;
 use dgate_core::hook::{HookSet, Hooks};
@@ -273,10 +274,16 @@ impl Compilation<'_> {
     /// Compiles the modules in each affected namespace.
     pub(super) fn modules(&mut self) {
         let mut all: BTreeMap<&str, Vec<Arc<Stored>>> = BTreeMap::new();
+        let state = self.state;
+        let mut consumers = BTreeMap::new();
         for (key, stored) in self.changed(Kind::Module) {
             self.namespace_of(key);
             if let Spec::Module(module) = &stored.spec {
                 self.check_env(key, "/env", &module.env);
+                let consumers = consumers
+                    .entry(&key.namespace)
+                    .or_insert_with(|| QueueConsumers::new(state, &key.namespace));
+                self.check_consumes(key, module, consumers);
                 for (at, name) in module.required_collections().iter().enumerate() {
                     let collection = Key::new(Kind::Collection, &*key.namespace, name);
                     self.check_dependency(key, format!("/permissions/state/{at}"), collection);

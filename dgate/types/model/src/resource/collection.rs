@@ -43,6 +43,19 @@ pub struct Collection {
     /// without an option. Default `overwrite`.
     #[serde(default, skip_serializing_if = "is_default")]
     pub on_restore: OnRestore,
+    /// Makes the collection a queue, whose documents are messages for a module that `consumes` it.
+    /// Only an empty collection can become a queue or stop being one. Default `false`.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub queue: bool,
+    /// The maximum number of messages in a queue, including dead letters. Further sends fail.
+    /// Default 100,000.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schemars(range(min = 1))]
+    pub max_messages: Option<u64>,
+    /// Set this to `false` to allow a queue on a gateway without storage, which loses the messages
+    /// when it stops. Default `true`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub durable: Option<bool>,
     /// Labels for filtering lists. Modules can also read them.
     #[serde(default, skip_serializing_if = "is_default")]
     pub tags: Vec<String>,
@@ -88,6 +101,15 @@ impl Collection {
         dgate_core::json_schema::compile(schema, false).map(Some)
     }
 
+    pub fn max_messages(&self) -> u64 {
+        self.max_messages.unwrap_or(100_000)
+    }
+
+    /// Whether the collection is a queue that must survive a restart.
+    pub fn needs_storage(&self) -> bool {
+        self.queue && self.durable != Some(false)
+    }
+
     /// Returns a message if the schema is too recursive for a new write.
     pub fn recursion_problem(&self) -> Option<&'static str> {
         self.schema.as_ref().and_then(recursion_problem)
@@ -104,6 +126,17 @@ impl Collection {
         if self.ttl.is_some_and(|ttl| ttl.get() < MIN_TTL) {
             let detail = "must be at least 1ms: omit it if documents do not expire";
             found.push(field_error(node, prefix, "ttl", detail));
+        }
+        for field in ["max_messages", "durable"] {
+            if !self.queue && node.get(field).is_some() {
+                let detail = "applies only to a queue: add `queue: true`, or remove this field";
+                found.push(field_error(node, prefix, field, detail));
+            }
+        }
+        if self.queue && node.get("on_restore").is_some() {
+            let detail =
+                "does not apply to a queue, whose messages a restore always keeps: remove it";
+            found.push(field_error(node, prefix, "on_restore", detail));
         }
         found
     }

@@ -1,11 +1,13 @@
 //! A document: a JSON value in a collection. Documents are in the store, not in a
 //! [`State`](super::State).
 
+use super::queue::Delivery;
+use super::timestamp::optional_time;
 use super::{default_namespace, field_error};
+use crate::input::TIME_FORMAT;
 use crate::input::{Diagnostic, NAME, Node};
-use crate::input::{TIME_FORMAT, parse_time};
 use schemars::JsonSchema;
-use serde::{Deserialize, Deserializer, Serialize};
+use serde::{Deserialize, Serialize};
 use serde_json::Value as Json;
 use time::OffsetDateTime;
 
@@ -35,10 +37,13 @@ pub struct Document {
         default,
         skip_serializing_if = "Option::is_none",
         serialize_with = "time::serde::rfc3339::option::serialize",
-        deserialize_with = "utc"
+        deserialize_with = "optional_time"
     )]
     #[schemars(with = "Option<String>", extend("format" = TIME_FORMAT))]
     pub expires_at: Option<OffsetDateTime>,
+    /// The delivery state of a message in a queue. A message without it is due.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub delivery: Option<Delivery>,
 }
 
 impl Document {
@@ -55,6 +60,7 @@ impl Document {
             id: id.into(),
             data,
             expires_at: None,
+            delivery: None,
         }
     }
 
@@ -64,12 +70,6 @@ impl Document {
             .into_iter()
             .collect()
     }
-}
-
-fn utc<'de, D: Deserializer<'de>>(input: D) -> Result<Option<OffsetDateTime>, D::Error> {
-    let text = Option::<String>::deserialize(input)?;
-    text.map(|text| parse_time(&text).map_err(serde::de::Error::custom))
-        .transpose()
 }
 
 /// Returns an error message if `id` is not a valid document ID.

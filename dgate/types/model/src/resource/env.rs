@@ -1,8 +1,10 @@
 //! The variables and bindings in a module's `env`, which are set by the module resource and by the
 //! routes that use it.
 
+use super::queue::QueueBinding;
 use super::{Key, Kind};
 use crate::input::NAME;
+use dgate_core::units::Duration;
 use schemars::{JsonSchema, Schema, SchemaGenerator, json_schema};
 use serde::{Deserialize, Serialize};
 use std::borrow::Cow;
@@ -29,6 +31,9 @@ pub enum EnvValue {
     Unsupported(String),
     /// A Workers Hyperdrive binding to the database whose URL is stored in the named secret.
     Hyperdrive(String),
+    /// Sends messages to a queue.
+    #[serde(untagged)]
+    Queue(QueueBinding),
     /// A literal string.
     #[serde(untagged)]
     Text(String),
@@ -50,6 +55,7 @@ impl EnvValue {
                 Some(Key::new(Kind::Secret, namespace, name))
             }
             Self::Collection(name) => Some(Key::new(Kind::Collection, namespace, name)),
+            Self::Queue(binding) => Some(Key::new(Kind::Collection, namespace, &binding.queue)),
             Self::Module(name) => Some(Key::new(Kind::Module, namespace, name)),
             Self::Text(_) | Self::Json(_) | Self::Unsupported(_) => None,
         }
@@ -61,13 +67,18 @@ impl JsonSchema for EnvValue {
         "EnvValue".into()
     }
 
-    fn json_schema(_: &mut SchemaGenerator) -> Schema {
+    fn json_schema(generator: &mut SchemaGenerator) -> Schema {
+        let mut delay = generator.subschema_for::<Duration>();
+        let description = "With `queue`, the delay of the messages that are sent without one.";
+        delay.insert("description".to_owned(), description.into());
         json_schema!({
             "description": "A string, or an object with one of these fields.",
             "type": ["object", "string"],
             "properties": {
                 "secret": {"description": "A secret in the same namespace. The module receives the secret's value.", "type": "string", "pattern": NAME},
                 "collection": {"description": "A collection in the same namespace, bound as a key-value store.", "type": "string", "pattern": NAME},
+                "queue": {"description": "A queue in the same namespace, bound for `send`, `sendBatch` and `metrics`.", "type": "string", "pattern": NAME},
+                "delay": delay,
                 "json": {"description": "Any JSON value, such as a number, a list or an object."},
                 "module": {"description": "A service binding to a module in the same namespace, called with `fetch`. Not allowed on a route.", "type": "string", "pattern": NAME},
                 "hyperdrive": {"description": "A secret in the same namespace that contains a database URL. The module receives the URL's components, as with a Workers Hyperdrive binding.", "type": "string", "pattern": NAME},
@@ -75,7 +86,9 @@ impl JsonSchema for EnvValue {
             },
             "additionalProperties": false,
             "minProperties": 1,
-            "maxProperties": 1,
+            "if": {"required": ["delay"]},
+            "then": {"required": ["queue"], "maxProperties": 2},
+            "else": {"maxProperties": 1},
         })
     }
 }

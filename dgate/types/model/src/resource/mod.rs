@@ -29,6 +29,7 @@ mod net;
 mod outbound_proxy;
 pub mod plugin_files;
 mod plugin_record;
+pub mod queue;
 pub mod rollout;
 mod route;
 mod secret;
@@ -371,6 +372,7 @@ impl Spec {
                 READ_ONLY_DOCUMENT => !is_document,
                 // A streamed backup has this field beside a document's author.
                 "declarations" => !is_document,
+                "backlog" => kind != Kind::Collection,
                 // An increment responds with the document plus this field.
                 "value" => !(is_document && is_from_response),
                 name => !is_read_only(name),

@@ -1,6 +1,7 @@
 //! A module: TypeScript or JavaScript that exports hooks.
 
 use super::declared::Declared;
+use super::queue::ConsumedQueue;
 use super::{Assets, Cron, EnvValue, NetPermission, default_namespace, is_default};
 use crate::input::{Diagnostic, NAME, Node, join};
 use crate::shipped;
@@ -44,8 +45,8 @@ pub struct Module {
     #[schemars(length(min = 1, max = 256))]
     pub package_version: Option<String>,
     /// Variables and bindings for `env` and `ctx.env`. Each value is a string, `{json: VALUE}`,
-    /// `{secret: NAME}`, `{collection: NAME}`, `{module: NAME}` or `{hyperdrive: SECRET}`. Bindings
-    /// require no additional permissions.
+    /// `{secret: NAME}`, `{collection: NAME}`, `{queue: NAME}`, `{module: NAME}` or
+    /// `{hyperdrive: SECRET}`. Bindings require no additional permissions.
     #[serde(default, skip_serializing_if = "is_default")]
     pub env: BTreeMap<String, EnvValue>,
     /// Static files that take precedence over the module's request handler. A module with assets
@@ -61,6 +62,10 @@ pub struct Module {
     /// starts it, and `skip` omits it. In a cluster, `skip` is best effort. Default `allow`.
     #[serde(default, skip_serializing_if = "is_default")]
     pub overlap: Overlap,
+    /// The queues whose messages the module's `queue` handler receives.
+    #[serde(default, skip_serializing_if = "is_default")]
+    #[schemars(length(max = 100))]
+    pub consumes: Vec<ConsumedQueue>,
     /// The API that the source uses. `workers` makes `fetch` the request handler even if the module
     /// exports hooks. `v1` runs code written for DGate 1 or 2. Default `auto`.
     #[serde(default, skip_serializing_if = "is_default")]
@@ -256,6 +261,7 @@ impl Module {
             assets: None,
             schedule: Vec::new(),
             overlap: Overlap::default(),
+            consumes: Vec::new(),
             api: ModuleApi::default(),
             limits: ModuleLimits::default(),
             permissions: Permissions::default(),
@@ -323,6 +329,11 @@ impl Module {
         for (at, text) in self.schedule.iter().enumerate() {
             if let Err(error) = Cron::parse(text) {
                 report(&["schedule", &at.to_string()], error.to_string());
+            }
+        }
+        for (at, consumed) in self.consumes.iter().enumerate() {
+            for (field, detail) in consumed.problems() {
+                report(&["consumes", &at.to_string(), field], detail);
             }
         }
         errors

@@ -356,7 +356,7 @@ fn check_config(
     prepare(&loaded, &Environment::default())?;
     // Compiles everything like `serve`, but without listeners, storage, cluster and Redis.
     loaded.config.counters = None;
-    loaded.config.storage = None;
+    builder.is_temporary = loaded.config.storage.take().is_some();
     builder.checks_only_node = loaded.config.cluster.is_none();
     loaded.config.cluster = None;
     let admin = loaded.config.admin.clone();

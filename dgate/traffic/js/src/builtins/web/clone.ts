@@ -11,6 +11,8 @@ type Description = [recipe: Recipe, contents?: unknown[]];
 
 const native = natives<{
   clone(value: unknown, ...functions: [typeof describe, typeof create, typeof fill]): unknown;
+  serialize(value: unknown, limit: number, ...functions: [typeof describe]): Uint8Array | undefined;
+  deserialize(bytes: Uint8Array, ...functions: [typeof create, typeof fill]): unknown;
 }>("dgate:web/clone");
 
 const blobs = () => load<typeof import("dgate:web/blob")>("dgate:web/blob");
@@ -37,8 +39,10 @@ const CLASSES: [Class: CallableFunction, probe: () => unknown, (value: never, pr
   [Symbol, Symbol.prototype.valueOf, () => refuse("a Symbol object")],
 ];
 
+/** Stored messages contain these names, and the arguments of their functions. */
 const CREATORS = {
   Array: () => [],
+  BigInt: (digits: string) => BigInt(digits),
   Blob: (bytes: ArrayBuffer, type: string) => blobs().createBlob(new Uint8Array(bytes), type),
   Boxed: (primitive: unknown) => Object(primitive),
   DOMException: (message: string, name: string) => new DOMException(message, name),
@@ -148,6 +152,11 @@ function fill(instance: object, contents: unknown[]): void {
     defineHidden(instance, "cause", contents[0]);
   }
 }
+
+/** Encodes a value for another engine. Returns `undefined` if it takes more than `limit` bytes. */
+export const serialize = (value: unknown, limit: number) => native.serialize(value, limit, describe);
+
+export const deserialize = (bytes: Uint8Array) => native.deserialize(bytes, create, fill);
 
 function buffersToTransfer(list: Iterable<unknown>): ArrayBuffer[] {
   const buffers = [...list];

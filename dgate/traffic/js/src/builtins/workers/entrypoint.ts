@@ -23,7 +23,7 @@ function handler(type: typeof WorkerEntrypoint, name: string) {
   };
 }
 
-/** Replaces a default-exported `WorkerEntrypoint` class with `fetch` and `scheduled` handlers. */
+/** Replaces a default-exported `WorkerEntrypoint` class with `fetch`, `scheduled` and `queue` handlers. */
 export function adapt(exports: { default?: unknown }): object {
   const exported = exports.default;
   if (typeof exported !== "function" || !(exported.prototype instanceof WorkerEntrypoint)) return exports;
@@ -31,5 +31,6 @@ export function adapt(exports: { default?: unknown }): object {
   // Always create a `fetch` handler, because `fetch` may be an instance field that is not on the prototype.
   const fetch = handler(type, "fetch");
   const scheduled = "scheduled" in type.prototype ? handler(type, "scheduled") : undefined;
-  return { ...exports, default: { fetch, scheduled } };
+  const queue = "queue" in type.prototype ? handler(type, "queue") : undefined;
+  return { ...exports, default: { fetch, scheduled, queue } };
 }

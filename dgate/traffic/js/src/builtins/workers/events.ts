@@ -1,4 +1,4 @@
-// Global event listeners: `fetch` and `scheduled` for Workers in the service worker syntax, plus `unhandledrejection`
+// Global event listeners: `fetch`, `scheduled` and `queue` for Workers in the service worker syntax, plus `unhandledrejection`
 // and `error`.
 import { dictionary, requireArguments, tag } from "dgate:idl";
 import { type Env, expose, owner } from "dgate:workers/env";
@@ -119,9 +119,19 @@ class ScheduledEvent extends ExtendableEvent {
   }
 }
 
-for (const type of [ErrorEvent, PromiseRejectionEvent, FetchEvent, ScheduledEvent]) tag(type as never);
+class QueueEvent extends ExtendableEvent {
+  static handle(batch: ReturnType<typeof import("dgate:queues/batch").create>, _: Env, context: Context): unknown {
+    const decisions = { ackAll: batch.ackAll.bind(batch), retryAll: batch.retryAll.bind(batch) };
+    const event = Object.assign(new QueueEvent("queue", context), batch, decisions);
+    return Promise.all([...getModuleListeners(owner()).queue].map((listener) => callListener(listener, event)));
+  }
+}
 
-type Handlers = Record<"fetch" | "scheduled", Set<Listener>>;
+const EVENTS = { fetch: FetchEvent, scheduled: ScheduledEvent, queue: QueueEvent };
+
+for (const type of [ErrorEvent, PromiseRejectionEvent, ...Object.values(EVENTS)]) tag(type as never);
+
+type Handlers = Record<keyof typeof EVENTS, Set<Listener>>;
 
 /**
  * Listeners by module index. They bypass `EventTarget`, which would catch exceptions that must fail the request or
@@ -130,7 +140,7 @@ type Handlers = Record<"fetch" | "scheduled", Set<Listener>>;
 const handlers: Handlers[] = [];
 
 function getModuleListeners(module: number): Handlers {
-  handlers[module] ??= { fetch: new Set(), scheduled: new Set() };
+  handlers[module] ??= { fetch: new Set(), scheduled: new Set(), queue: new Set() };
   return handlers[module];
 }
 
@@ -140,7 +150,7 @@ const callListener = (listener: Listener, event: Event): unknown =>
   typeof listener === "function" ? listener.call(globalThis, event) : listener?.handleEvent(event);
 
 const findListeners = (type: string) =>
-  type === "fetch" || type === "scheduled" ? getModuleListeners(owner())[type] : undefined;
+  Object.hasOwn(EVENTS, type) ? getModuleListeners(owner())[type as keyof Handlers] : undefined;
 
 let dispatchesErrors = false;
 
@@ -183,7 +193,7 @@ export const dispatchEvent = (event: Event): boolean => target.dispatchEvent(eve
 /** Returns a handler that dispatches to a module's listeners, or undefined if it has none. */
 export function handler(type: keyof Handlers, module: number) {
   if (getModuleListeners(module)[type].size === 0) return undefined;
-  return type === "fetch" ? FetchEvent.handle : ScheduledEvent.handle;
+  return EVENTS[type].handle;
 }
 
 /** Dispatches `unhandledrejection`. Returns whether the rejection should be logged. */

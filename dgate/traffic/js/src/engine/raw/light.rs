@@ -56,6 +56,12 @@ impl<'c, 'js> OwnedJsValue<'c, 'js> {
 
     #[inline]
     pub(crate) fn string(ctx: &'c Ctx<'js>, text: &str) -> Result<Self> {
+        Self::string_from_bytes(ctx, text.as_bytes())
+    }
+
+    /// The inverse of [`Self::with_bytes`]. Invalid bytes become replacement characters.
+    #[inline]
+    pub(crate) fn string_from_bytes(ctx: &'c Ctx<'js>, text: &[u8]) -> Result<Self> {
         let length = text.len() as qjs::size_t;
         // SAFETY: the engine copies the bytes, and the result is ours.
         unsafe {
@@ -369,6 +375,11 @@ unsafe impl<'js> JsLifetime<'js> for OwnedAtom<'js> {
 
 impl<'js> OwnedAtom<'js> {
     pub(crate) fn new(ctx: &Ctx<'js>, text: &str) -> Result<Self> {
+        Self::from_bytes(ctx, text.as_bytes())
+    }
+
+    /// Like [`Self::new`], for the bytes of [`OwnedJsValue::with_bytes`].
+    pub(crate) fn from_bytes(ctx: &Ctx<'js>, text: &[u8]) -> Result<Self> {
         // SAFETY: the engine copies the text, and the atom is ours.
         let raw = unsafe {
             if text.is_ascii() {
@@ -377,7 +388,7 @@ impl<'js> OwnedAtom<'js> {
             } else {
                 // `JS_NewAtomLen` compares the bytes with known keys in Latin-1, and would find
                 // `Ã¤` for `ä`.
-                let string = OwnedJsValue::string(ctx, text)?;
+                let string = OwnedJsValue::string_from_bytes(ctx, text)?;
                 qjs::JS_ValueToAtom(pointer(ctx), string.raw)
             }
         };

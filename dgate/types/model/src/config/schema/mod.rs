@@ -78,6 +78,19 @@ pub fn with_read_only(kind: Kind) -> Json {
     if kind == Kind::Document {
         fields.push(("version", field("integer", "Increases with each write.")));
     }
+    if kind == Kind::Collection {
+        let backlog = json!({
+            "type": "object",
+            "description": "The messages of a queue.",
+            "properties": {
+                "ready": field("integer", "Messages that are due, including those being delivered."),
+                "delayed": field("integer", "Messages that are due later."),
+                "dead": field("integer", "Dead letters."),
+                "age_seconds": field("number", "The time since the oldest ready message became due."),
+            },
+        });
+        fields.push(("backlog", backlog));
+    }
     let mut schema = Json::clone(&kind.schema());
     for (name, mut field) in fields {
         field["readOnly"] = true.into();

@@ -159,6 +159,14 @@ impl State {
         self.resources.get(key)
     }
 
+    /// Finds a collection, if it is a queue.
+    pub fn queue(&self, key: &Key) -> Option<&super::Collection> {
+        match &self.get(key)?.spec {
+            Spec::Collection(collection) if collection.queue => Some(collection),
+            _ => None,
+        }
+    }
+
     /// All resources of a kind, in key order.
     pub fn of_kind(&self, kind: Kind) -> impl Iterator<Item = (&Key, &Arc<Stored>)> {
         self.resources

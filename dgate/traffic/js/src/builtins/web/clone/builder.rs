@@ -86,6 +86,11 @@ impl<'c, 'js> Builder<'c, 'js> {
         }
     }
 
+    pub(super) fn big_int(&self, digits: &str) -> Result<OwnedJsValue<'c, 'js>> {
+        let number: Value = self.create.invoke((vec!["BigInt", digits],))?;
+        Ok(OwnedJsValue::shared(self.ctx, &number))
+    }
+
     pub(super) fn finish(self) -> Result<Value<'js>> {
         self.result.ok_or_else(|| malformed(self.ctx))
     }

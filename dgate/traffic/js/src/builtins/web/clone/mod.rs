@@ -2,18 +2,24 @@
 //!
 //! `walker` turns a value into [`Token`]s, and `builder` creates a value from them. Neither recurses,
 //! so any depth is safe. They handle primitives, plain objects and arrays, and leave the other
-//! classes to the functions of `clone.ts`.
+//! classes to the functions of `clone.ts`. For a value that leaves its engine, `encoding` comes between
+//! the two.
 
 mod builder;
+mod encoding;
 mod walker;
 
 use crate::engine::raw::light::{AtomRef, OwnedJsValue};
+use crate::engine::raw::{bytes_array, copy_bytes};
 use builder::Builder;
+use encoding::Encoder;
 use rquickjs::function::Func;
-use rquickjs::{Ctx, Function, Object, Result, Value};
+use rquickjs::{Ctx, Error, Function, Object, Result, TypedArray, Value};
 
 pub(super) fn install<'js>(_: &Ctx<'js>, native: &Object<'js>) -> Result<()> {
-    native.set("clone", Func::from(clone))
+    native.set("clone", Func::from(clone))?;
+    native.set("serialize", Func::from(serialize))?;
+    native.set("deserialize", Func::from(deserialize))
 }
 
 /// A step through a value, in depth-first order.
@@ -50,5 +56,39 @@ fn clone<'js>(
 ) -> Result<Value<'js>> {
     let mut builder = Builder::new(&ctx, create, fill)?;
     walker::walk(&ctx, &value, &describe, |token| builder.push(token))?;
+    builder.finish()
+}
+
+/// Returns `None` if the value takes more than `limit` bytes.
+fn serialize<'js>(
+    ctx: Ctx<'js>,
+    value: Value<'js>,
+    limit: usize,
+    describe: Function<'js>,
+) -> Result<Option<TypedArray<'js, u8>>> {
+    let mut encoder = Encoder::new();
+    let walked = walker::walk(&ctx, &value, &describe, |token| {
+        encoder.push(&ctx, token)?;
+        // The bytes are outside the engine's memory limit, so stop as soon as they are too many.
+        if encoder.bytes.len() > limit {
+            return Err(Error::Allocation);
+        }
+        Ok(())
+    });
+    if encoder.bytes.len() > limit {
+        return Ok(None);
+    }
+    walked?;
+    bytes_array(&ctx, &encoder.bytes).map(Some)
+}
+
+fn deserialize<'js>(
+    ctx: Ctx<'js>,
+    bytes: Value<'js>,
+    create: Function<'js>,
+    fill: Function<'js>,
+) -> Result<Value<'js>> {
+    let mut builder = Builder::new(&ctx, create, fill)?;
+    encoding::decode(&ctx, &copy_bytes(&bytes).unwrap_or_default(), &mut builder)?;
     builder.finish()
 }

@@ -1,0 +1,148 @@
+//! Runs one batch: reads its messages, calls the consumer, and commits the outcomes.
+
+use super::Activity;
+use crate::schedule::Running;
+use crate::{ChangeSet, Options, write_documents};
+use dgate_js::{BatchEngine, Decision, DeliveredMessage, QueueBatch};
+use dgate_ledger::queues::{Attempt, Message, Outcome, Position, QueueCommand};
+use dgate_ledger::{Command, Entry, Ledger, clock};
+use dgate_model::resource::Key;
+use dgate_model::resource::queue::{ConsumedQueue, Delivery};
+use dgate_snapshot::QueueConsumer;
+use parking_lot::Mutex;
+use std::collections::HashMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+const LOG_TARGET: &str = "dgate::control::queues";
+
+/// The pause between attempts to commit a batch's outcomes.
+const COMMIT_RETRY_DELAY: Duration = Duration::from_secs(1);
+
+pub(super) struct Batch {
+    pub(super) ledger: Arc<Ledger>,
+    pub(super) consumer: Arc<QueueConsumer>,
+    pub(super) positions: Vec<Position>,
+    pub(super) engine: BatchEngine,
+    pub(super) activity: Arc<Mutex<HashMap<Key, Activity>>>,
+    /// Makes a shutdown wait for the batch.
+    pub(super) running: Running,
+}
+
+impl Batch {
+    /// Blocks until the outcomes are committed. Returns `false` if the consumer could not be called,
+    /// which uses no attempt.
+    pub(super) fn run(&mut self) -> bool {
+        let result = self.deliver();
+        let queue = &self.consumer.queue;
+        if let Err(error) = &result {
+            tracing::warn!(target: LOG_TARGET, namespace = queue.namespace, queue = queue.name, error, "a batch could not start, so its messages wait");
+        }
+        let mut activity = self.activity.lock();
+        let activity = activity.entry(queue.clone()).or_default();
+        activity.is_failing = result.is_err();
+        for attempt in result.iter().flatten() {
+            match attempt.outcome {
+                Outcome::Acknowledged => activity.acknowledged += 1,
+                Outcome::Retried { .. } => activity.retried += 1,
+                Outcome::Exhausted { .. } => activity.exhausted += 1,
+            }
+        }
+        result.is_ok()
+    }
+
+    fn deliver(&mut self) -> Result<Vec<Attempt>, String> {
+        let QueueConsumer {
+            queue,
+            settings,
+            module,
+        } = &*self.consumer;
+        let now = clock::now();
+        let messages = self.ledger.read_batch(queue, &self.positions, now);
+        let messages = messages.map_err(|error| error.to_string())?;
+        if messages.is_empty() {
+            return Ok(Vec::new());
+        }
+        let batch = QueueBatch {
+            queue: &queue.name,
+            metrics: crate::modules::queue_metrics(self.ledger.loaded_backlog(queue, now)),
+            messages: messages.iter().map(to_delivered).collect(),
+        };
+        let decisions = module.run_batch(&mut self.engine, &batch);
+        let decisions = decisions.map_err(|error| error.to_string())?;
+        let attempts = messages
+            .into_iter()
+            .zip(decisions)
+            .map(|(message, decision)| Attempt {
+                outcome: outcome(settings, &message, decision),
+                id: message.id,
+                revision: message.revision,
+            });
+        let attempts: Vec<_> = attempts.collect();
+        self.commit(&attempts);
+        Ok(attempts)
+    }
+
+    /// Retries until the gateway stops, because the messages would otherwise be delivered again and
+    /// again while the cluster has no quorum.
+    fn commit(&self, attempts: &[Attempt]) {
+        let Key {
+            namespace, name, ..
+        } = &self.consumer.queue;
+        let command = Command::Queue(Box::new(QueueCommand::Settle {
+            namespace: namespace.clone(),
+            queue: name.clone(),
+            attempts: attempts.to_vec(),
+        }));
+        let mut is_first = true;
+        loop {
+            let entry =
+                Entry::with_command(command.clone(), ChangeSet::default(), Options::default());
+            let Err(error) = write_documents(&self.ledger, entry) else {
+                break;
+            };
+            if std::mem::take(&mut is_first) {
+                tracing::warn!(target: LOG_TARGET, namespace, queue = name, %error, "the outcomes of a batch cannot be stored, so it may run again");
+            }
+            if self.running.is_stopping() {
+                return;
+            }
+            std::thread::sleep(COMMIT_RETRY_DELAY);
+        }
+        for Attempt { id, outcome, .. } in attempts {
+            if let Outcome::Exhausted {
+                error,
+                dead_letter_queue,
+            } = outcome
+            {
+                tracing::warn!(target: LOG_TARGET, namespace, queue = name, id, dead_letter_queue, error, "a message has failed its last attempt");
+            }
+        }
+    }
+}
+
+fn to_delivered(message: &Message) -> DeliveredMessage<'_> {
+    DeliveredMessage {
+        id: &message.id,
+        data: &message.data,
+        timestamp: message.sent_at,
+        attempts: message.attempts.saturating_add(1),
+    }
+}
+
+fn outcome(settings: &ConsumedQueue, message: &Message, decision: Decision) -> Outcome {
+    let Decision::Retry { error, delay } = decision else {
+        return Outcome::Acknowledged;
+    };
+    let error = error.chars().take(Delivery::MAX_ERROR).collect();
+    if message.attempts >= settings.max_retries() {
+        let dead_letter_queue = settings.dead_letter_queue.clone();
+        return Outcome::Exhausted {
+            error,
+            dead_letter_queue,
+        };
+    }
+    let delay = delay.unwrap_or_else(|| settings.retry_delay(message.attempts));
+    let delay_ms = delay.as_millis() as u64;
+    Outcome::Retried { error, delay_ms }
+}

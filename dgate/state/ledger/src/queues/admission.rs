@@ -1,0 +1,68 @@
+//! Enforces `max_messages` before an entry is committed or proposed. The node that receives the entry
+//! decides, so concurrent sends can exceed the limit slightly.
+
+use super::QueueCommand;
+use crate::admission::document;
+use crate::{Command, Entry, Ledger, Rejection};
+use dgate_model::config::{Diagnostic, Span};
+use dgate_model::resource::{Key, Kind};
+use std::collections::BTreeMap;
+
+pub(crate) const DELIVERY_WITHOUT_QUEUE: &str =
+    "only a message in a queue has `delivery`: remove it";
+
+impl Ledger {
+    /// Rejects an entry whose new messages do not fit in their queues.
+    pub(crate) fn admit_messages(&self, entry: &Entry) -> Result<(), Rejection> {
+        // A backup can contain more messages, because dead letters move regardless of the limit.
+        if entry.is_restore() {
+            return Ok(());
+        }
+        let state = self.committed();
+        let mut ids = BTreeMap::<Key, Vec<&str>>::new();
+        for document in entry.change.ops.iter().filter_map(document) {
+            let collection = Key::new(
+                Kind::Collection,
+                &*document.namespace,
+                &*document.collection,
+            );
+            if state.queue(&collection).is_some() {
+                ids.entry(collection).or_default().push(&document.id);
+            } else if document.delivery.is_some()
+                && self.log().is_some()
+                && !state.has_entry_positions()
+            {
+                // A member of release 4.0 could not read the entry, and so could not reject it.
+                let error = Diagnostic::new("/delivery", Span::NONE, DELIVERY_WITHOUT_QUEUE);
+                return Err(Rejection::Invalid(vec![error]));
+            }
+        }
+        if let Command::Queue(command) = &entry.command
+            && let QueueCommand::Send {
+                namespace,
+                messages,
+            } = &**command
+        {
+            for message in messages {
+                let queue = Key::new(Kind::Collection, &**namespace, &*message.queue);
+                ids.entry(queue).or_default().push(&message.id);
+            }
+        }
+        for (queue, ids) in ids {
+            let Some(limit) = state.queue(&queue).map(|queue| queue.max_messages()) else {
+                continue;
+            };
+            let fits = self.with_index(&queue, |index| {
+                let new = ids
+                    .iter()
+                    .filter(|id| index.revision_of(id).is_none())
+                    .count() as u64;
+                new == 0 || index.count() + new <= limit
+            })?;
+            if !fits {
+                return Err(Rejection::QueueFull { queue, limit });
+            }
+        }
+        Ok(())
+    }
+}
