@@ -27,6 +27,7 @@ mod open_admin;
 mod power_loss;
 #[cfg(target_os = "linux")]
 mod random_clocks;
+mod queues;
 mod recovery;
 mod require_auth;
 mod shared_state;

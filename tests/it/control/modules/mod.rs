@@ -1,7 +1,9 @@
 //! Tests of modules as resources: validation, references, and sources in files.
 
+mod compiled;
 mod env;
 mod files;
+mod queues;
 mod schedule;
 mod top_level;
 
