@@ -535,3 +535,81 @@ tests:
         exp_alerts:
           - exp_labels: { severity: warning, job: dgate, instance: a, certificate: node }
             exp_annotations: { summary: "The node certificate of a expires in 20d 0h 0m 0s" }
+
+  - name: messages of all states fill a queue, and the nodes of a cluster do not add up
+    interval: 30s
+    input_series:
+      - series: dgate_queue_messages{job="dgate", instance="a", namespace="shop", queue="jobs", state="ready"}
+        values: 10x10 55x10 0x10
+      - series: dgate_queue_messages{job="dgate", instance="a", namespace="shop", queue="jobs", state="dead"}
+        values: 40x32
+      - series: dgate_queue_messages_limit{job="dgate", instance="a", namespace="shop", queue="jobs"}
+        values: 100x32
+      - series: dgate_queue_messages{job="dgate", instance="a", namespace="shop", queue="mail", state="ready"}
+        values: 60x32
+      - series: dgate_queue_messages_limit{job="dgate", instance="a", namespace="shop", queue="mail"}
+        values: 100x32
+      - series: dgate_queue_messages{job="dgate", instance="b", namespace="shop", queue="mail", state="ready"}
+        values: 60x32
+      - series: dgate_queue_messages_limit{job="dgate", instance="b", namespace="shop", queue="mail"}
+        values: 100x32
+    alert_rule_test:
+      - { eval_time: 5m, alertname: DGateQueueFillsUp, exp_alerts: [] }
+      - eval_time: 8m
+        alertname: DGateQueueFillsUp
+        exp_alerts:
+          - exp_labels: { severity: critical, job: dgate, namespace: shop, queue: jobs }
+            exp_annotations: { summary: "The queue shop/jobs is 95% full" }
+      - { eval_time: 13m, alertname: DGateQueueFillsUp, exp_alerts: [] }
+
+  - name: a message that keeps waiting is one alert for all nodes, and a busy queue is none
+    interval: 30s
+    input_series:
+      - series: dgate_queue_age_seconds{job="dgate", instance="a", namespace="shop", queue="jobs"}
+        values: 0+30x20 0x10
+      - series: dgate_queue_age_seconds{job="dgate", instance="b", namespace="shop", queue="jobs"}
+        values: 0+30x20 0x10
+      - series: dgate_queue_age_seconds{job="dgate", instance="a", namespace="shop", queue="mail"}
+        values: 20x31
+    alert_rule_test:
+      - { eval_time: 5m, alertname: DGateQueueStalled, exp_alerts: [] }
+      - eval_time: 8m
+        alertname: DGateQueueStalled
+        exp_alerts:
+          - exp_labels: { severity: warning, job: dgate, namespace: shop, queue: jobs }
+            exp_annotations: { summary: "A message in the queue shop/jobs has waited for 8m 0s" }
+      - { eval_time: 12m, alertname: DGateQueueStalled, exp_alerts: [] }
+
+  - name: dead letters alert until they are gone
+    interval: 30s
+    input_series:
+      - series: dgate_queue_messages{job="dgate", instance="a", namespace="shop", queue="jobs", state="dead"}
+        values: 0x10 3x10 0x10
+      - series: dgate_queue_messages{job="dgate", instance="b", namespace="shop", queue="jobs", state="dead"}
+        values: 0x10 3x10 0x10
+      - series: dgate_queue_messages{job="dgate", instance="a", namespace="shop", queue="mail", state="delayed"}
+        values: 50x32
+    alert_rule_test:
+      - { eval_time: 5m, alertname: DGateQueueDeadLetters, exp_alerts: [] }
+      - eval_time: 8m
+        alertname: DGateQueueDeadLetters
+        exp_alerts:
+          - exp_labels: { severity: warning, job: dgate, namespace: shop, queue: jobs }
+            exp_annotations: { summary: "The queue shop/jobs has dead letters: 3" }
+      - { eval_time: 13m, alertname: DGateQueueDeadLetters, exp_alerts: [] }
+
+  - name: one expired message alerts, and a restart does not
+    interval: 30s
+    input_series:
+      - series: dgate_queue_expired_total{job="dgate", instance="a", namespace="shop", queue="jobs"}
+        values: 0x10 1x50
+      - series: dgate_queue_expired_total{job="dgate", instance="a", namespace="shop", queue="mail"}
+        values: 4x10 0x50
+    alert_rule_test:
+      - { eval_time: 5m, alertname: DGateQueueMessagesExpire, exp_alerts: [] }
+      - eval_time: 8m
+        alertname: DGateQueueMessagesExpire
+        exp_alerts:
+          - exp_labels: { severity: warning, job: dgate, namespace: shop, queue: jobs }
+            exp_annotations: { summary: "Messages in the queue shop/jobs expire before they are delivered" }
+      - { eval_time: 25m, alertname: DGateQueueMessagesExpire, exp_alerts: [] }

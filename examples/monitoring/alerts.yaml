@@ -82,6 +82,39 @@ groups:
         annotations:
           summary: "The module {{ $labels.namespace }}/{{ $labels.module }} fails"
 
+  # Every node of a cluster reports the same backlog, so these rules use `max` instead of `sum`.
+  - name: dgate-queues
+    rules:
+      - alert: DGateQueueFillsUp
+        expr: |
+          max by (job, namespace, queue) (
+            sum without (state) (dgate_queue_messages) / dgate_queue_messages_limit
+          ) > 0.9
+        for: 1m
+        labels: { severity: critical }
+        annotations:
+          summary: "The queue {{ $labels.namespace }}/{{ $labels.queue }} is {{ $value | humanizePercentage }} full"
+
+      - alert: DGateQueueStalled
+        expr: max by (job, namespace, queue) (dgate_queue_age_seconds) > 300
+        for: 1m
+        labels: { severity: warning }
+        annotations:
+          summary: "A message in the queue {{ $labels.namespace }}/{{ $labels.queue }} has waited for {{ $value | humanizeDuration }}"
+
+      - alert: DGateQueueDeadLetters
+        expr: max by (job, namespace, queue) (dgate_queue_messages{state="dead"}) > 0
+        for: 1m
+        labels: { severity: warning }
+        annotations:
+          summary: "The queue {{ $labels.namespace }}/{{ $labels.queue }} has dead letters: {{ $value }}"
+
+      - alert: DGateQueueMessagesExpire
+        expr: max by (job, namespace, queue) (increase(dgate_queue_expired_total[15m])) > 0
+        labels: { severity: warning }
+        annotations:
+          summary: "Messages in the queue {{ $labels.namespace }}/{{ $labels.queue }} expire before they are delivered"
+
   - name: dgate-process
     rules:
       # The second line finds gateways in jobs with other names.

@@ -111,6 +111,26 @@ test("the alerts about traffic fire, and not for a healthy route", { skip }, asy
   assert.deepEqual(await prometheus.query(innocent), []);
 });
 
+test("the alerts about queues fire", { skip }, async (t) => {
+  const here = site(t);
+  const collections = [
+    { name: "full", queue: true, max_messages: 2 },
+    { name: "brief", queue: true, ttl: "1s" },
+  ];
+  const gateway = await here.gateway("queues", { storage: { path: "storage" }, resources: { collections } });
+  await gateway.api("PUT", "document/default/full/dead", { data: 1, delivery: { dead: true } });
+  await gateway.api("PUT", "document/default/full/old", { data: 2, delivery: { due: "2020-01-01T00:00:00Z" } });
+  here.keep(() => gateway.api("PUT", `document/default/brief/${Date.now()}`, { data: 3 }));
+  await fire(
+    t,
+    await here.prometheus({ dgate: [gateway] }),
+    ["DGateQueueFillsUp", { queue: "full" }],
+    ["DGateQueueStalled", { queue: "full" }],
+    ["DGateQueueDeadLetters", { queue: "full" }],
+    ["DGateQueueMessagesExpire", { queue: "brief" }],
+  );
+});
+
 test("the alerts about the process fire", { skip }, async (t) => {
   const here = site(t);
   here.write("slow.c", SLOW_DISK);

@@ -38,6 +38,7 @@ async function everything(t, here) {
     resources: {
       domains: [{ name: "shop", patterns: ["shop.test"], ...files }],
       services: [service],
+      collections: [{ name: "jobs", queue: true }],
       modules: [{ name: "guard", source: MODULE, limits: { cpu: "5s" } }],
       routes: [{ name: "all", paths: ["/**"], service: "app", modules: ["guard"] }],
     },

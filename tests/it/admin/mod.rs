@@ -18,6 +18,7 @@ mod owners;
 mod plugin_secrets;
 mod preconditions;
 mod query;
+mod queues;
 mod request_lines;
 mod revisions;
 mod roles;

@@ -10,6 +10,7 @@ mod manual_changes;
 mod module_plugins;
 mod outbound_proxy;
 mod plugin_paths;
+mod queues;
 mod reads;
 mod shipped_plugins;
 mod streams;

@@ -19,6 +19,7 @@ mod hidden_errors;
 pub(crate) mod monitor;
 mod node;
 mod notices;
+mod queues;
 pub(crate) mod resource_health;
 mod resources;
 mod stored;

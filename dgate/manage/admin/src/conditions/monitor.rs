@@ -1,8 +1,8 @@
 //! Registers the built-in checks, and reads the registry periodically for the log and the metric.
 
 use super::{
-    Components, bypasses, counters, hidden_errors, node, notices, resource_health, stored, traffic,
-    truncate_detail,
+    Components, bypasses, counters, hidden_errors, node, notices, queues, resource_health, stored,
+    traffic, truncate_detail,
 };
 use crate::auth::Caller;
 use crate::status::Status;
@@ -108,6 +108,7 @@ fn check_resources(components: &Components, caller: &Caller) -> Vec<Condition> {
             }
         },
     ));
+    found.extend(queues::check(components, caller));
     found.extend(traffic::check_rollouts(components, caller));
     found.extend(bypasses::check(components, caller));
     found.extend(notices::check_drift(components, caller));

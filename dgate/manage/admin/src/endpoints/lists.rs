@@ -1,6 +1,7 @@
 //! `GET /api/v1/{kind}`: paginated lists of resources and documents.
 
-use super::resources::kind;
+use super::backlog;
+use super::resources::{kind, not_found_error};
 use crate::Shared;
 use crate::auth::caller;
 use crate::blocking::run_blocking;
@@ -9,7 +10,7 @@ use crate::problem::ApiError;
 use dgate_api::messages::{ListQuery, page_size};
 use dgate_control::{DocumentPage, DocumentQuery, Ledger, LedgerError, PAGE_BYTES};
 use dgate_model::resource::PLUGIN_RECORDS;
-use dgate_model::resource::{Key, Kind, masks};
+use dgate_model::resource::{Key, Kind, State, masks};
 use std::collections::BTreeSet;
 
 pub(super) async fn list(call: Call<ListQuery>) -> ApiResult {
@@ -30,6 +31,11 @@ pub(super) async fn list(call: Call<ListQuery>) -> ApiResult {
             (_, Some((namespace, name))) => Key::new(kind, namespace, name),
         }),
     };
+    if query.state.is_some() && query.collection.is_none() {
+        let detail =
+            "the `state` parameter filters the messages of a queue, and requires `collection`";
+        return Err(ApiError::malformed(detail));
+    }
     if kind == Kind::Document {
         return list_documents(&shared, query, after, limit).await;
     }
@@ -58,7 +64,11 @@ pub(super) async fn list(call: Call<ListQuery>) -> ApiResult {
             if items.len() == limit || bytes > PAGE_BYTES {
                 return Ok(raw_page(&items, last.map(Key::path), state.revision()));
             }
-            let item = masks::hidden(stored.to_json(), &schemas).to_string();
+            let mut item = masks::hidden(stored.to_json(), &schemas);
+            if state.queue(key).is_some() {
+                item["backlog"] = backlog::read(shared.gateway.control().ledger(), key)?;
+            }
+            let item = item.to_string();
             bytes += item.len();
             last = Some(key);
             items.push(item);
@@ -126,6 +136,25 @@ pub(super) fn documents_in(
     Ok(page)
 }
 
+/// Rejects a `state` filter unless its collection is a queue.
+fn check_state_filter(query: &ListQuery, state: &State) -> ApiResult<()> {
+    let (Some(_), Some(namespace), Some(name)) = (query.state, &query.namespace, &query.collection)
+    else {
+        return Ok(());
+    };
+    let key = Key::new(Kind::Collection, namespace, name);
+    // Another team's collection looks the same as a missing one.
+    if !caller().can_read_namespace(namespace) || state.get(&key).is_none() {
+        return Err(not_found_error(&key));
+    }
+    if state.queue(&key).is_none() {
+        return Err(ApiError::malformed(format!(
+            "{key} is not a queue, so its documents have no state: remove the `state` filter"
+        )));
+    }
+    Ok(())
+}
+
 /// A page of documents.
 async fn list_documents(
     shared: &Shared,
@@ -138,6 +167,7 @@ async fn list_documents(
         return Err(ApiError::malformed(detail));
     }
     let control = shared.gateway.control().clone();
+    check_state_filter(&query, &control.state())?;
     let revision = control.state().revision();
     let namespaces = namespaces(query.namespace.clone());
     let page = move || -> ApiResult {
@@ -150,6 +180,7 @@ async fn list_documents(
                 &DocumentQuery {
                     owner: owner_filter(&query),
                     collection: query.collection.as_deref(),
+                    state: query.state,
                     after,
                     limit,
                     // Plugin records are listed only if their namespace is requested explicitly.

@@ -12,6 +12,7 @@
 
 mod access;
 mod apply;
+mod backlog;
 mod backup;
 mod budget_reset;
 mod budgets;

@@ -1,19 +1,20 @@
 //! The `GET`, `PUT`, `PATCH` and `DELETE` handlers for individual resources and documents.
 
+use super::backlog;
 use super::warning_headers::warning_headers;
 use crate::Shared;
-use crate::blocking::{catch_up_if_consistent, commit};
+use crate::blocking::{catch_up_if_consistent, commit, run_blocking};
 use crate::call::{ApiResult, Call, dry_run_response};
 use crate::etag::{EntityTags, IfMatch};
 use crate::problem::ApiError;
 use axum::Json;
-use axum::response::{IntoResponse, Response};
+use axum::response::IntoResponse;
 use dgate_api::merge_patch::{merge, replace_module_origin};
 use dgate_api::messages::{DeleteQuery, WriteQuery};
 use dgate_control::{Applied, ChangeSet, Control, Options, StoredDocument};
 use dgate_model::config::Node;
 use dgate_model::resource::{Key, Kind, Spec, State, Stored, masks};
-use http::{HeaderMap, StatusCode, header};
+use http::{HeaderMap, HeaderName, StatusCode, header};
 use serde_json::Value;
 use std::sync::Arc;
 use std::time::Duration;
@@ -114,27 +115,34 @@ impl StoredItem {
         }
     }
 
-    fn to_response(&self, status: StatusCode, applied: &Applied, control: &Control) -> Response {
-        let mut json = match self {
+    fn to_json(&self, control: &Control) -> Value {
+        match self {
             Self::Resource(stored) => masks::hidden(stored.to_json(), &control.plugin_schemas()),
             Self::Document(document) => document.to_json(),
-        };
-        applied.add_warnings(&mut json);
-        let etag = EntityTags::new(control).header(self.tag());
-        (status, [(header::ETAG, etag)], Json(json)).into_response()
+        }
+    }
+
+    fn etag(&self, control: &Control) -> [(HeaderName, String); 1] {
+        [(header::ETAG, EntityTags::new(control).header(self.tag()))]
     }
 }
 
 pub(super) async fn get(call: Call) -> ApiResult {
     let key = key(&call.path)?;
-    let item = StoredItem::in_state(&call.shared, &key, &call.control().state())?;
+    let control = call.control();
+    let state = control.state();
+    let item = StoredItem::in_state(&call.shared, &key, &state)?;
     let item = item.ok_or_else(|| not_found_error(&key))?;
-    let tags = EntityTags::new(&call.control());
+    let etag = item.etag(&control);
+    let tags = EntityTags::new(&control);
     let response = if tags.matches_if_none_match(item.tag(), &call.head.headers) {
-        let etag = [(header::ETAG, tags.header(item.tag()))];
         (StatusCode::NOT_MODIFIED, etag).into_response()
     } else {
-        item.to_response(StatusCode::OK, &Applied::default(), &call.control())
+        let mut json = item.to_json(&control);
+        if state.queue(&key).is_some() {
+            json["backlog"] = run_blocking(move || backlog::read(control.ledger(), &key)).await?;
+        }
+        (etag, Json(json)).into_response()
     };
     // ETags can repeat after the storage is recreated, so caches must not use them for
     // revalidation.
@@ -202,7 +210,10 @@ pub(super) fn write_response<B>(
     // The response contains the resource as written by this request, even if others have changed it
     // since. The `ETag` must belong to the resource that the client sees.
     let item = StoredItem::after_write(applied, key).ok_or_else(|| not_found_error(key))?;
-    Ok(item.to_response(status, applied, &call.control()))
+    let control = call.control();
+    let mut json = item.to_json(&control);
+    applied.add_warnings(&mut json);
+    Ok((status, item.etag(&control), Json(json)).into_response())
 }
 
 /// The default message of a write that disables or enables a consumer.

@@ -1,6 +1,7 @@
 //! `GET /metrics`: renders the gateway's metrics in the Prometheus or OpenMetrics format.
 
 mod process;
+mod queues;
 mod rollouts;
 
 use super::Status;
@@ -122,6 +123,7 @@ pub fn publish(gateway: &Gateway, status: &Status, logs: &LogRing) {
     }
     let state = control.state();
     rollouts::publish(&state);
+    queues::publish(control);
     let revision = state.revision().to_string();
     gauge!("dgate_config_info", "revision" => revision, "state_hash" => state.hash()).set(1);
     gauge!("dgate_clock_offset_seconds").set(dgate_core::internal::clock::system_offset_seconds());

@@ -87,6 +87,11 @@ catalog! {
     dgate_name_unresolved gauge Scrape "1 while DNS fails for a host name of a service.";
     dgate_openapi_violations_total counter Scrape "Requests that violate an OpenAPI document.";
     dgate_over_limit_requests_total counter Scrape "Requests that a limit with enforce: false would have rejected.";
+    dgate_queue_age_seconds gauge Scrape "Time since the oldest ready message of a queue became due.";
+    dgate_queue_attempts_total counter Scrape "Finished delivery attempts of a queue's messages, by result.";
+    dgate_queue_expired_total counter Scrape "Messages that expired before they were delivered.";
+    dgate_queue_messages gauge Scrape "Messages in a queue, by state.";
+    dgate_queue_messages_limit gauge Scrape "The setting max_messages of a queue.";
     dgate_request_duration_seconds histogram Resource "Time from the request head to the end of the response.";
     dgate_requests_total counter Resource "Completed requests, by status class.";
     dgate_response_bytes_total counter Resource "Bytes of response bodies.";

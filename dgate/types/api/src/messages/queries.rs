@@ -3,6 +3,7 @@
 use super::logs::LogFieldFilter;
 use crate::flag::flag;
 use dgate_core::internal::timeline::live::ClientNetwork;
+use dgate_model::resource::queue::MessageState;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
@@ -43,6 +44,8 @@ pub struct ListQuery {
     pub owner: Option<String>,
     /// Filter documents by collection. Requires `namespace`.
     pub collection: Option<String>,
+    /// Filter the messages of a queue by state. Requires `collection`.
+    pub state: Option<MessageState>,
     /// Page size: 100 by default, at most 1000. 0 counts as 1.
     pub limit: Option<usize>,
     /// The `next` value from the previous page.

@@ -87,7 +87,7 @@ pub struct StatusProblem {
     #[schemars(extend("enum" = ["warning", "error"]))]
     pub severity: String,
     #[schemars(extend("enum" = [
-        "proxy", "configuration", "storage", "cluster", "traffic", "endpoints", "circuits", "certificates", "rollouts",
+        "proxy", "configuration", "storage", "cluster", "traffic", "endpoints", "circuits", "queues", "certificates", "rollouts",
         "backups", "owners", "telemetry", "counters", "plugins",
     ]))]
     pub subject: String,
