@@ -27,6 +27,7 @@ mod pipelines;
 mod placement;
 mod plugin;
 mod printed_resources;
+mod queues;
 mod resources;
 mod rollout_flag;
 mod settings;

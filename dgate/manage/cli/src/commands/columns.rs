@@ -22,8 +22,16 @@ fn main_fields(kind: Kind) -> &'static [&'static str] {
             "ports", "hosts", "tls", "service", "clients", "access", "tags",
         ],
         "module" => &["type", "source", "package", "isolation", "on_error", "tags"],
-        "collection" => &["visibility", "ttl", "tags"],
-        "document" => &["version", "data", "expires_at"],
+        "collection" => &["visibility", "ttl", "backlog", "tags"],
+        "document" => &[
+            "version",
+            "data",
+            "attempts",
+            "due",
+            "dead",
+            "error",
+            "expires_at",
+        ],
         "consumer" => &["groups", "routes", "metadata", "tags"],
         _ => &["tags"],
     }
@@ -72,7 +80,10 @@ fn field_at<'a>(item: &'a Value, path: &str) -> &'a Value {
 
 /// Whether a column is neither computed nor a field of any item, and so is probably misspelled.
 pub(super) fn is_unknown(column: &str, items: &[Value]) -> bool {
-    let is_computed = matches!(column, "updated" | "access" | "methods");
+    let is_computed = matches!(
+        column,
+        "updated" | "access" | "methods" | "attempts" | "due" | "dead" | "error"
+    );
     !is_computed && items.iter().all(|item| field_at(item, column).is_null())
 }
 
@@ -83,6 +94,11 @@ pub(super) fn table(head: &[&str], items: &[Value], access: &HashMap<String, Str
         let cell = |field: &&str| match *field {
             "updated" => optional_time(item["updated_at"].as_str()),
             "expires_at" => optional_time(item["expires_at"].as_str()),
+            "due" => optional_time(item["delivery"]["due"].as_str()),
+            "attempts" | "dead" | "error" => cell_text(&item["delivery"][*field]),
+            "backlog" if item["backlog"].is_object() => ["ready", "delayed", "dead"]
+                .map(|state| format!("{} {state}", item["backlog"][state]))
+                .join(", "),
             // Only the number of lines, because a source does not fit into a cell.
             "source" => match item["source"].as_str() {
                 Some("") if item["package"].is_string() => String::new(),

@@ -32,6 +32,7 @@ pub mod legacy_cli;
 mod log_line;
 mod log_ranking;
 mod logs;
+mod messages;
 mod next_steps;
 mod output;
 mod pages;
@@ -114,9 +115,14 @@ pub enum Command {
     /// To try a change on a few clients first: dgate patch service api urls=127.0.0.1:9001
     /// --rollout
     ///
+    /// To replay a queue's dead letters: dgate patch documents --collection jobs --state dead
+    /// delivery:=null
+    ///
     /// `name:=null` resets a field. Lists are replaced as a whole (JSON Merge Patch, RFC 7396).
-    Patch(Box<write::Write>),
+    Patch(Box<write::Patch>),
     /// Delete a resource
+    ///
+    /// To delete a queue's dead letters: dgate delete documents --collection jobs --state dead
     #[command(aliases = ["rm", "remove"])]
     Delete(Box<resources::Delete>),
     /// Add, change or remove a plugin on a route, service or namespace
@@ -265,7 +271,7 @@ impl Command {
             Self::List(list) => list.run().map(done),
             Self::Get(get) => get.run().map(done),
             Self::Put(write) => write.put(program),
-            Self::Patch(write) => write.patch(program),
+            Self::Patch(patch) => patch.run(program),
             Self::Delete(delete) => delete.run(),
             Self::Plugin { command } => command.run(),
             Self::Credential { command } => command.run().map(done),

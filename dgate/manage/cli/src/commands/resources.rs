@@ -5,6 +5,7 @@ use std::process::ExitCode;
 use serde_json::{Value, json};
 
 use super::failure::Failure;
+use super::messages::{self, MessageChange, SelectionOptions};
 use super::pages::pages;
 use super::received::parse;
 use super::rollout::RolloutFlag;
@@ -16,6 +17,7 @@ use dgate_api::endpoints::{DELETE_RESOURCE, LIST_RESOURCES};
 use dgate_api::messages::{Applied, DeleteQuery, ListQuery};
 use dgate_model::config;
 use dgate_model::resource::Kind;
+use dgate_model::resource::queue::MessageState;
 
 /// Arguments of `dgate list`.
 #[derive(clap::Args)]
@@ -30,6 +32,9 @@ pub struct List {
     /// List documents in this collection, from the `default` namespace unless --namespace is set
     #[arg(long, value_name = "NAME")]
     collection: Option<String>,
+    /// Filter the messages of a queue by state
+    #[arg(long, value_name = "STATE", value_parser = messages::state_parser(), requires = "collection")]
+    state: Option<MessageState>,
     /// Filter by tag
     #[arg(long, value_name = "TAG", allow_hyphen_values = true, value_parser = FreeText)]
     tag: Option<String>,
@@ -70,6 +75,7 @@ impl List {
         let query = ListQuery {
             namespace: self.namespace.clone().or(default_namespace),
             collection: self.collection.clone(),
+            state: self.state,
             tag: self.tag.clone(),
             owner: self.owner.clone(),
             ..ListQuery::default()
@@ -83,7 +89,11 @@ impl List {
                 Some("none") => " without an owner".to_owned(),
                 Some(owner) => format!(" with the owner `{owner}`"),
             };
-            super::output::note(&format!("there are no {}{owner_suffix}", kind.plural()));
+            let plural = match self.state {
+                Some(state) => format!("{} messages", messages::state_name(state)),
+                None => kind.plural().to_owned(),
+            };
+            super::output::note(&format!("there are no {plural}{owner_suffix}"));
         }
         for column in &self.columns {
             if !items.is_empty() && columns::is_unknown(column, &items) {
@@ -170,6 +180,7 @@ impl Get {
                 kind: self.kind,
                 namespace: None,
                 collection: None,
+                state: None,
                 tag: None,
                 owner: None,
                 limit: None,
@@ -198,12 +209,20 @@ impl Get {
 
 /// Arguments of `dgate delete`.
 #[derive(clap::Args)]
+#[command(mut_arg("namespace", messages::namespace_option))]
 pub struct Delete {
-    #[command(flatten)]
-    resource: ResourceArg,
+    /// Kind of resource: singular, plural or short (ns dom svc rt str mod col doc sec con)
+    #[arg(value_name = "KIND", value_parser = KindParser, hide_possible_values = true)]
+    kind: Kind,
+    /// namespace/name, or a name in the `default` namespace; for documents,
+    /// [namespace/]collection/id
+    #[arg(id = "resource", value_name = "KEY", required_unless_present_any = ["collection", "state"], conflicts_with_all = ["collection", "state"])]
+    key: Option<String>,
     /// Also delete the contents of a namespace, or the documents of a collection
-    #[arg(long)]
+    #[arg(long, conflicts_with = "collection")]
     cascade: bool,
+    #[command(flatten)]
+    messages: SelectionOptions,
     #[command(flatten)]
     options: WriteOptions,
     #[command(flatten)]
@@ -214,7 +233,11 @@ pub struct Delete {
 
 impl Delete {
     pub(super) fn run(&self) -> Result<ExitCode, Failure> {
-        let target = self.resource.target()?;
+        if let Some(selection) = self.messages.selection(self.kind, &self.rollout)? {
+            selection.change(&MessageChange::Delete, &self.options, &self.client)?;
+            return Ok(ExitCode::SUCCESS);
+        }
+        let target = Target::parse(self.kind, self.key.as_deref().unwrap_or_default())?;
         let operation = format!("delete {target}");
         let output = &self.client.output;
         let rollout = self

@@ -12,6 +12,7 @@ use serde_json::{Value, json};
 
 use super::failure::{Failure, Problem};
 use super::http::Api;
+use super::messages::{self, MessageChange, SelectionOptions};
 use super::plugin_fields::PluginField;
 use super::received::WithRawJson;
 use super::resources::list_hint;
@@ -55,6 +56,39 @@ pub struct Write {
     client: Client,
 }
 
+/// Arguments of `dgate patch`.
+#[derive(clap::Args)]
+#[command(mut_arg("namespace", messages::namespace_option))]
+#[command(mut_arg("collection", |option| option.conflicts_with("file")))]
+pub struct Patch {
+    #[command(flatten)]
+    write: Write,
+    #[command(flatten)]
+    messages: SelectionOptions,
+}
+
+impl Patch {
+    /// Changes the given fields of one resource, or of the selected messages.
+    pub(super) fn run(&self, program: &Program) -> Result<ExitCode, Failure> {
+        let write = &self.write;
+        let Some(selection) = self.messages.selection(write.kind, &write.rollout)? else {
+            return write.send(program, &PATCH_RESOURCE, "patch");
+        };
+        // The first field takes the position of KEY.
+        let Some(first) = write.key.clone().filter(|field| field.contains('=')) else {
+            let cause =
+                "expected FIELD=VALUE and no KEY, because --collection selects the messages";
+            let hint = "`delivery:=null` replays the messages";
+            return Err(Failure::usage("patch documents", cause, hint));
+        };
+        let arguments = [&[first], &write.fields[..]].concat();
+        let mut patch = json!({});
+        fields::set(&mut patch, &arguments, &Kind::Document.schema())?;
+        selection.change(&MessageChange::Patch(patch), &write.options, &write.client)?;
+        Ok(ExitCode::SUCCESS)
+    }
+}
+
 /// The `--file` argument after variable substitution.
 struct ResourceFile {
     node: Node,
@@ -73,11 +107,6 @@ impl Write {
             (None, Some(path)) => self.put_exported(path),
             _ => self.send(program, &PUT_RESOURCE, "put"),
         }
-    }
-
-    /// Changes the given fields.
-    pub(super) fn patch(&self, program: &Program) -> Result<ExitCode, Failure> {
-        self.send(program, &PATCH_RESOURCE, "patch")
     }
 
     /// Writes the output of `dgate get` or `dgate list`, or a page of the Admin API, as one change.
@@ -299,8 +328,8 @@ impl Write {
 
     fn note_removed_fields(&self, before: &Value, after: &Value, requested: &Value) {
         let mut removed = removed_fields(before, after, requested);
-        // These fields are part of the key.
-        removed.retain(|field| field != "namespace" && field != "name");
+        // The first two fields are part of the key, and only reads return a queue's `backlog`.
+        removed.retain(|field| !matches!(field.as_str(), "namespace" | "name" | "backlog"));
         if !removed.is_empty() && !self.client.output.quiet {
             super::output::note(&format!(
                 "removed: {} (use dgate patch to change only some fields)",

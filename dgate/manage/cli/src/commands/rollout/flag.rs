@@ -39,6 +39,18 @@ pub(crate) struct RolloutFlag {
 }
 
 impl RolloutFlag {
+    /// Returns `--namespace`, for an operation on documents, which rejects all other options.
+    pub(in crate::commands) fn only_namespace(
+        &self,
+        operation: &str,
+    ) -> Result<Option<&str>, Failure> {
+        if self.rollout || self.settings.first_option_except_namespace().is_some() {
+            let cause = "a rollout changes routes, services and modules, but not documents";
+            return Err(Failure::usage(operation, cause, DIRECT_HINT));
+        }
+        Ok(self.settings.namespace.as_deref())
+    }
+
     /// Validates the options and returns the requested rollout, or `None` without `--rollout`.
     pub(in crate::commands) fn requested<'a>(
         &'a self,
