@@ -128,6 +128,62 @@ test("what DGate lacks is named at the start, and throws only when it is used", 
   assert.match(await open("shop.localhost"), /^200 .*the package `loader` needs.*child_process.*D1/);
 });
 
+const PRODUCER = responding('(await env.JOBS.send("tea"), "sent")');
+const CONSUMER = `export default {
+  fetch: async (request, env) => new Response(await env.SEEN.get("last")),
+  queue: (batch, env) => env.SEEN.put("last", batch.queue + " " + batch.messages[0].body),
+};`;
+
+/** The Worker `shop` sends to a queue that the Worker in the folder `mail` consumes. */
+function queueWorkers(t, consumer, producer = {}) {
+  const mail = {
+    name: "mail",
+    main: "index.js",
+    kv_namespaces: [{ binding: "SEEN" }],
+    queues: { consumers: [{ queue: "jobs", ...consumer }] },
+  };
+  const settings = { queues: { producers: [{ binding: "JOBS", queue: "jobs", ...producer }] } };
+  return worker(t, settings, PRODUCER, { "mail/wrangler.json": JSON.stringify(mail), "mail/index.js": CONSUMER });
+}
+
+test("two Workers share a queue, with Cloudflare's defaults, and the queue keeps its settings", async (t) => {
+  const app = queueWorkers(t, { dead_letter_queue: "failed", max_concurrency: 250 }, { delivery_delay: 60 });
+  const { gateway, open, run } = await target(t, app);
+  assert.match(run("deploy"), /may send to the queues: jobs/);
+  run("patch", "collection", "jobs", "max_messages=7");
+  assert.match(run("deploy", "mail"), /consumes the queues: jobs/);
+  assert.equal(await open("shop.localhost"), '200 "sent"');
+
+  const jobs = await gateway.api("GET", "collection/default/jobs");
+  assert.deepEqual([jobs.max_messages, jobs.backlog.delayed], [7, 1]);
+  assert.equal((await gateway.api("GET", "collection/default/failed")).queue, true);
+  const defaults = { max_batch_timeout: "5s", max_retries: 3, retry_delay: "0s" };
+  assert.deepEqual((await gateway.api("GET", "module/default/mail")).consumes, [
+    { queue: "jobs", dead_letter_queue: "failed", max_concurrency: 64, ...defaults },
+  ]);
+});
+
+test("Workers under development send and consume, without storage", async (t) => {
+  const app = queueWorkers(t, { max_batch_timeout: 0.1 });
+  app.write({ "mail/index.js": 'export default { queue: (batch) => console.log("got " + batch.messages[0].body) };' });
+  const { says, logs } = await app.dev("--with", "mail");
+  await says("/", '"sent"');
+  await logs(/got tea/);
+  assert.equal(app.run("src/index.ts"), '"sent"');
+});
+
+test("a consumer that DGate cannot run is an error in the wrangler file", (t) => {
+  for (const [consumer, error] of [
+    [{ type: "http_pull" }, /wrangler\.json:1:\d+: .*does not support pull consumers/],
+    [{ max_batch_size: 101 }, /wrangler\.json:1:\d+: .*max_batch_size.*100/],
+    [{ max_batch_timeout: 61 }, /wrangler\.json:1:\d+: .*max_batch_timeout.*60/],
+  ]) {
+    const { status, text } = queueWorkers(t, consumer).dgate("deploy", "mail");
+    assert.equal(status, 78, text);
+    assert.match(text, error);
+  }
+});
+
 test("a Worker calls the one beside it", async (t) => {
   const source = responding('await (await env.PRICES.fetch("https://any/")).json()');
   const app = worker(t, { services: [{ binding: "PRICES", service: "prices" }] }, source, {

@@ -6,7 +6,7 @@ use dgate_model::config::{Node, Problem, Value, join, text};
 use serde_json::{Map, Value as Json, json};
 
 /// Unsupported bindings: the JSON pointer in the wrangler file, and the product name.
-const UNSUPPORTED: [(&str, &str); 19] = [
+const UNSUPPORTED: [(&str, &str); 18] = [
     ("/ai", "Workers AI"),
     ("/ai_search", "AI Search"),
     ("/analytics_engine_datasets", "Analytics Engine"),
@@ -17,7 +17,6 @@ const UNSUPPORTED: [(&str, &str); 19] = [
     ("/images", "Images"),
     ("/mtls_certificates", "mTLS certificates"),
     ("/pipelines", "Pipelines"),
-    ("/queues/producers", "Queues"),
     ("/r2_buckets", "R2"),
     ("/ratelimits", "Rate Limiting"),
     ("/secrets_store_secrets", "Secrets Store"),
@@ -29,11 +28,7 @@ const UNSUPPORTED: [(&str, &str); 19] = [
 ];
 
 /// Other unsupported settings, with the warning for each.
-const IGNORED: [(&str, &str); 4] = [
-    (
-        "/queues/consumers",
-        "DGate does not support Queues, so `queue` is never called",
-    ),
+const IGNORED: [(&str, &str); 3] = [
     (
         "/tail_consumers",
         "DGate does not support Tail Workers: use `dgate logs`",
@@ -82,6 +77,7 @@ impl Bindings {
                 .env
                 .insert(namespace.binding.clone(), json!({"collection": collection}));
         }
+        bindings.env.extend(settings.queues.bindings());
         for (at, service) in settings.services.iter().enumerate() {
             if service
                 .entrypoint

@@ -71,7 +71,7 @@ impl Deployment {
             hyperdrive::permission_warnings(&worker.file, &secrets, &stored["permissions"]["net"]);
         let secrets = bind_secrets(&worker.name, secrets, &mut env);
         let without_url = hyperdrive::bind(&worker.file, &mut env);
-        let collections = new_collections(&env, target)?;
+        let collections = new_collections(worker, target)?;
         let module = with_stored_fields(worker, env, &stored);
         let mut summary = describe_permissions(&module);
         summary.push(describe_limits(&module));
@@ -132,13 +132,12 @@ fn with_stored_secrets(worker: &Worker, stored: &Json) -> Map<String, Json> {
     env
 }
 
-/// Returns the bound collections that do not exist yet. Existing collections keep their settings.
-fn new_collections<E>(env: &Map<String, Json>, target: &Target<'_, E>) -> Result<Vec<Json>, E> {
-    let names: BTreeSet<_> = bound_to(env, "collection").map(|(_, name)| name).collect();
+/// Returns the Worker's collections that do not exist yet. Existing collections keep their settings.
+fn new_collections<E>(worker: &Worker, target: &Target<'_, E>) -> Result<Vec<Json>, E> {
     let mut collections = Vec::new();
-    for name in names {
-        if (target.stored)(Kind::Collection, name)?.is_none() {
-            collections.push(json!({"name": name}));
+    for (name, collection) in worker.collections() {
+        if (target.stored)(Kind::Collection, &name)?.is_none() {
+            collections.push(collection);
         }
     }
     Ok(collections)
@@ -184,10 +183,13 @@ fn describe_permissions(module: &Json) -> Vec<String> {
         Some(_) => accessible_names("collection", "state"),
         None => vec!["all of its namespace".to_owned()],
     };
+    let consumed = items(&module["consumes"]).filter_map(|entry| entry["queue"].as_str());
     let lists = [
         ("may call", hosts),
         ("may call the Workers", accessible_names("module", "")),
         ("may read and write the collections", collections),
+        ("may send to the queues", accessible_names("queue", "")),
+        ("consumes the queues", consumed.map(str::to_owned).collect()),
         (
             "may read the secrets",
             accessible_names("secret", "secrets"),

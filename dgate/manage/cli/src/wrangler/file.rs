@@ -1,6 +1,7 @@
 //! Finds and reads the configuration of a Cloudflare Worker, such as `wrangler.toml`. Unknown
 //! settings are ignored, because Cloudflare adds new ones all the time.
 
+use super::queues::Queues;
 use crate::bundler::jsonc;
 use crate::bundler::problem;
 use dgate_model::config::{self, Diagnostic, Format, Node, Problem, Value, text};
@@ -58,6 +59,7 @@ pub(super) struct Settings {
     pub(super) secrets: Secrets,
     pub(super) kv_namespaces: Vec<KvNamespace>,
     pub(super) hyperdrive: Vec<Hyperdrive>,
+    pub(super) queues: Queues,
     pub(super) services: Vec<ServiceBinding>,
     pub(super) triggers: Triggers,
     pub(super) limits: Limits,

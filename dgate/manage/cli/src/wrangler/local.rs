@@ -10,7 +10,7 @@ use crate::bundler::{add_inputs, bundle_resources};
 use dgate_model::config::{Files, Node, Problem};
 use http::Uri;
 use serde_json::{Map, Value as Json, json};
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 
 const UPSTREAM: &str = "upstream";
@@ -43,8 +43,8 @@ impl LocalProjects<'_> {
         self.resources_for(Worker::read(self.folder, self.environment)?)
     }
 
-    /// Like [`Self::read`], but skips the primary Worker's source, assets and schedule, so it needs
-    /// no build.
+    /// Like [`Self::read`], but skips the primary Worker's source, assets, schedule and consumers,
+    /// so it needs no build.
     ///
     /// # Errors
     /// A project is invalid, or one of the other Workers cannot be bundled.
@@ -109,14 +109,7 @@ impl LocalProjects<'_> {
         secrets: Vec<Json>,
         addresses: &BTreeSet<String>,
     ) -> Json {
-        let bound = workers
-            .iter()
-            .flat_map(|worker| bound_to(&worker.env, "collection"));
-        let collections: BTreeSet<_> = bound.map(|(_, collection)| collection).collect();
-        let collections: Vec<_> = collections
-            .iter()
-            .map(|name| json!({"name": name}))
-            .collect();
+        let collections: BTreeMap<_, _> = workers.iter().flat_map(Worker::collections).collect();
         let modules: Vec<_> = workers
             .iter()
             .map(|worker| local_module(worker, addresses))
@@ -125,7 +118,7 @@ impl LocalProjects<'_> {
         let mut resources = json!({
             "namespaces": [{"name": "default"}],
             "secrets": secrets,
-            "collections": collections,
+            "collections": Vec::from_iter(collections.into_values()),
             "routes": [{"name": served, "paths": ["/**"], "modules": [served]}],
         });
         resources["modules"] = modules.into();

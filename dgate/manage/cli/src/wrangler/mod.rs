@@ -2,7 +2,8 @@
 //! and routes. The gateway itself never reads wrangler files.
 //!
 //! - `dotenv`, `references`, `variables`, `scripts` and `file` parse the project's files.
-//! - `names`, `bindings`, `hyperdrive`, `build`, `rules`, `cron` and `routes` translate settings.
+//! - `names`, `bindings`, `hyperdrive`, `queues`, `build`, `rules`, `cron` and `routes` translate
+//!   settings.
 //! - `worker` loads and bundles a project.
 //! - `local` builds the resources for `dgate dev`.
 //! - `deployment` and `placement` build the resources for `dgate deploy`.
@@ -18,6 +19,7 @@ mod hyperdrive;
 mod local;
 mod names;
 mod placement;
+mod queues;
 mod references;
 mod routes;
 mod rules;

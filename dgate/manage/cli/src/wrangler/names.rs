@@ -30,6 +30,11 @@ pub(super) fn collection(module: &str, binding: &str, id: Option<&str>) -> Strin
     }
 }
 
+/// Returns the collection name for a queue. Workers that name the same queue share it.
+pub(super) fn queue(name: &str) -> String {
+    to_valid_name(name)
+}
+
 /// Returns the secret or collection name for a binding, such as `shop.api_key` for `API_KEY`.
 pub(super) fn for_binding(module: &str, binding: &str) -> String {
     let in_lower_case = format!("{module}.{}", binding.to_ascii_lowercase());

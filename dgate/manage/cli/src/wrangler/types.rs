@@ -59,6 +59,7 @@ fn type_of_binding(binding: &Json) -> String {
     let kind = match binding {
         Json::String(_) => "string",
         _ if binding.get("collection").is_some() => "KVNamespace",
+        _ if binding.get("queue").is_some() => "Queue",
         _ if binding.get("module").is_some() => "Fetcher",
         _ => "any",
     };

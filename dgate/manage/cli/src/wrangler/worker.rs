@@ -1,12 +1,13 @@
 //! Reads the project folder of a Cloudflare Worker, and bundles its code into one module.
 
-use super::bindings::Bindings;
+use super::bindings::{Bindings, bound_to};
 use super::file::WranglerFile;
-use super::{build, cron, names, scripts};
+use super::{build, cron, names, queues, scripts};
 use crate::bundler::Entry;
 use dgate_model::config::Problem;
 use dgate_model::resource::Cron;
 use serde_json::{Map, Value as Json, json};
+use std::collections::BTreeMap;
 use std::hash::{DefaultHasher, Hash, Hasher};
 use std::path::{Path, PathBuf};
 
@@ -37,6 +38,7 @@ pub(crate) struct Worker {
     pub(crate) warnings: Vec<String>,
     source: String,
     schedule: Vec<String>,
+    consumes: Vec<Json>,
     assets: Option<Json>,
 }
 
@@ -45,6 +47,7 @@ impl Worker {
         let mut worker = Self::without_code(folder, environment)?;
         worker.main = find_entry_point(&worker.file)?;
         worker.schedule = translate_schedule(&worker.file)?;
+        worker.consumes = queues::consumes(&worker.file)?;
         worker.assets = translate_assets(&worker.file)?;
         worker.bundle()?;
         worker.add_version();
@@ -67,6 +70,7 @@ impl Worker {
             warnings,
             source: String::new(),
             schedule: Vec::new(),
+            consumes: Vec::new(),
             assets: None,
             file,
         };
@@ -138,11 +142,26 @@ impl Worker {
         if !self.schedule.is_empty() {
             module["schedule"] = self.schedule.clone().into();
         }
+        if !self.consumes.is_empty() {
+            module["consumes"] = self.consumes.clone().into();
+        }
         if let Some(assets) = &self.assets {
             module["assets"] = assets.clone();
         }
         self.apply_configured_limits(&mut module);
         module
+    }
+
+    /// Builds the collections for the Worker's KV namespaces and queues, keyed by name.
+    pub(super) fn collections(&self) -> BTreeMap<String, Json> {
+        let mut collections = BTreeMap::new();
+        for (_, name) in bound_to(&self.env, "collection") {
+            collections.insert(name.to_owned(), json!({"name": name}));
+        }
+        for name in self.file.settings.queues.collection_names() {
+            collections.insert(name.clone(), json!({"name": name, "queue": true}));
+        }
+        collections
     }
 
     /// Returns the URL path at which `file` would be served, if it is inside the assets folder.
