@@ -71,6 +71,7 @@ pub(super) const FILES: &[(&str, &str)] = files![
     "resources/edit.ts",
     "resources/list.ts",
     "resources/modules.ts",
+    "resources/queue.ts",
     "resources/routes.ts",
     "resources/search.ts",
     "resources/services.ts",

@@ -58,7 +58,7 @@ export const fetchReferences = (kind: string, key: string, signal: AbortSignal) 
 
 /** Serializes a resource's editable fields as YAML, with the name first. */
 export function resourceToYaml(resource: Resource): string {
-  const { revision, version, created_at, updated_at, updated_by, owner, warnings, ...fields } = resource;
+  const { revision, version, created_at, updated_at, updated_by, owner, warnings, backlog, ...fields } = resource;
   const first = ["name", "id", "collection", "namespace"].filter((name) => name in fields);
   if (Array.isArray(fields.plugins))
     fields.plugins = fields.plugins.map((entry) => (entry?.name ? { name: entry.name, ...entry } : entry));

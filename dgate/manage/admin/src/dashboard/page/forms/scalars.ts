@@ -19,7 +19,7 @@ const REFERENCES: [RegExp, string][] = [
   [/(?<!\/grpc|\/headers|\/query|\/metadata)\/service$/, "service"],
   [/^\/modules\/\d+(\/name)?$|\/env\/[^/]+\/module$/, "module"],
   [/\/env\/[^/]+\/(secret|hyperdrive)$/, "secret"],
-  [/\/env\/[^/]+\/collection$/, "collection"],
+  [/\/env\/[^/]+\/(collection|queue)$|^\/consumes\/\d+\/(dead_letter_)?queue$/, "collection"],
   [/^\/routes\/\d+$/, "route"],
   [/\/config\/anonymous$/, "consumer"],
 ];

@@ -173,7 +173,7 @@ export async function show(view: View): Promise<void> {
   const [traffic, exceptions] = stored
     ? await Promise.all([trafficSection(filter, view.signal), exceptionsPanel(open, view.signal)])
     : [];
-  const isUnused = references?.used_by_count === 0 && !stored?.resource.schedule;
+  const isUnused = references?.used_by_count === 0 && !stored?.resource.schedule && !stored?.resource.consumes;
   const newRoute = href(["resources", "new"], { kind: "route", namespace, module });
   const addRouteNotice = h(
     "div",

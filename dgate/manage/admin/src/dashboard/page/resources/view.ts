@@ -22,6 +22,7 @@ import { traceLink } from "../trace/link.ts";
 import { badge, emptyMessage, heading, panel, withInlineCode } from "../ui.ts";
 import { showEditor } from "./edit.ts";
 import { showList } from "./list.ts";
+import { queuePanels } from "./queue.ts";
 
 export async function show(view: View): Promise<void> {
   const [kind, ...names] = view.path;
@@ -45,7 +46,7 @@ export async function show(view: View): Promise<void> {
     return showEditor(view, kind, { key, stored: found, references });
   }
 
-  const { namespace, name } = found.resource as Record<string, string>;
+  const { namespace, name } = found.resource as { namespace: string; name: string };
   const sensitiveField = kind !== "consumer" && references?.sensitive?.slice(1).replace("/", ".");
   const roundingNotice =
     "The browser rounds a large integer of this resource. Read and change it with the command line.";
@@ -58,6 +59,7 @@ export async function show(view: View): Promise<void> {
     hasActiveChecks: !!getField(found.resource.health_check, "active"),
   };
   const isDisabled = kind === "consumer" && found.resource.disabled === true;
+  const isQueue = kind === "collection" && found.resource.queue === true;
   const configuration = [
     renderYaml(stored.resourceToYaml(withSummaries(found.resource)), references?.uses ?? []),
     sensitiveField && h("p", { class: "muted" }, withInlineCode(`\`${sensitiveField}\` is set, and is never shown.`)),
@@ -78,6 +80,7 @@ export async function show(view: View): Promise<void> {
     hasUnsafeInteger && h("p", { class: "notice warn" }, roundingNotice),
     trafficFilter && (await trafficSection(trafficFilter, view.signal)),
     kind === "service" && endpointPanel(key, endpointOptions, view.signal),
+    isQueue && (await queuePanels(view, { namespace, collection: name })),
     trafficFilter && latestRequestsPanel(trafficFilter, view.signal),
     h(
       "div",
@@ -92,7 +95,7 @@ export async function show(view: View): Promise<void> {
         consumer && quotaPanel(view.signal, consumer, () => mayWrite("route", namespace) && resetButton(key)),
         consumer && usagePanel(view.signal, consumer),
         !hasFullMainColumn && configuration,
-        kind === "collection" && (await documentsPanel(view, namespace, name)),
+        kind === "collection" && !isQueue && (await documentsPanel(view, namespace, name)),
       ),
       h("div", { class: "stack" }, stored.detailsPanel(found.resource, references), hasFullMainColumn && configuration),
     ),
