@@ -5,7 +5,7 @@ import { resolve } from "node:path";
 import type { Worker } from "./scenarios.ts";
 
 /** `just` runs in the root of the repository. */
-const PACKAGES = resolve("tests/node/node_modules");
+export const PACKAGES = resolve("tests/node/node_modules");
 
 const OPTIONS = [
   "--bundle",

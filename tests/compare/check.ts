@@ -78,7 +78,7 @@ export async function check(server: Program, origin: string, fixture: Fixture, s
       throw new Error(`the server did not start:\n${server.output().slice(-600)}`);
     response = await send(origin, fixture, scenario).catch((error) => {
       if (error.code !== "ECONNREFUSED") throw error;
-      return setTimeout(20, undefined);
+      return setTimeout(5, undefined);
     });
   }
   verify(response, scenario, server.output().slice(-600));

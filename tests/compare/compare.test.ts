@@ -5,6 +5,7 @@ import { test } from "node:test";
 import { type Counts, compareToBaseline, rustcVersion, updateBaseline } from "./baseline.ts";
 import { parseH2load, parseWrk } from "./load.ts";
 import { isComplete } from "./open-loop.ts";
+import { message, verifyDelivery } from "./queue.ts";
 import {
   isNoisy,
   median,
@@ -70,6 +71,17 @@ test("the latency client waits for the whole body, and rejects other statuses", 
   const response = "HTTP/1.1 200 OK\r\nContent-Length: 2\r\n\r\nok";
   assert.deepEqual([response.slice(0, 20), response.slice(0, -1), response].map(isComplete), [false, false, true]);
   assert.throws(() => isComplete(response.replace("200", "502")), /wrong response/);
+});
+
+test("a message is 200 bytes of JSON, whatever its ID", () => {
+  for (const id of [1, 1_000_000]) assert.deepEqual([message(id).length, JSON.parse(message(id)).id], [200, id]);
+});
+
+test("a lost, repeated or unacknowledged message fails the run", () => {
+  const tally = { stored: 100, delivered: 3, idSum: 1 + 2 + 3 };
+  verifyDelivery(tally, 3, 100);
+  const faults = [{ delivered: 2, idSum: 1 + 2 }, { idSum: 1 + 2 + 2 }, { stored: 101 }, { stored: 99 }];
+  for (const fault of faults) assert.throws(() => verifyDelivery({ ...tally, ...fault }, 3, 100), /wrong delivery/);
 });
 
 test("other processes and stolen time make a run noisy, but idle time does not", () => {

@@ -1,9 +1,10 @@
 // Describes the versions, the machine and the method of a run, so that published tables can be reproduced.
 
 import { spawnSync } from "node:child_process";
-import { mkdtempSync, rmSync, writeFileSync } from "node:fs";
+import { mkdtempSync, readFileSync, rmSync, writeFileSync } from "node:fs";
 import { cpus, tmpdir } from "node:os";
 import { join } from "node:path";
+import { PACKAGES } from "./bundle.ts";
 import { PEER_NAMES, type Peer } from "./scenarios.ts";
 import { LUA_MODULES, nginxModule, PATH, program } from "./tools.ts";
 
@@ -19,6 +20,8 @@ function versionCommand(peer: Peer): [string, string] {
       return [program(peer), "version"];
     case "workerd":
       return [program(peer), "--version"];
+    case "BullMQ":
+      return ["redis-server", "--version"];
   }
 }
 
@@ -52,6 +55,10 @@ function luaVersions(): string {
 
 function describePeer(peer: Peer): string {
   const number = version(...versionCommand(peer));
+  if (peer === "BullMQ") {
+    const manifest = JSON.parse(readFileSync(`${PACKAGES}/bullmq/package.json`, "utf8"));
+    return `BullMQ ${manifest.version} with Node.js ${process.versions.node} and Redis ${number}`;
+  }
   return peer === "Lua" ? `nginx ${number} with ${luaVersions()}` : `${peer} ${number}`;
 }
 

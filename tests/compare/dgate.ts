@@ -3,6 +3,7 @@
 import { bundle } from "./bundle.ts";
 import type { Fixture } from "./fixture.ts";
 import { PLUGINS } from "./plugins.ts";
+import { QUEUE_MODULE } from "./queue.ts";
 import { API_KEY, APP_ORIGIN, type Fn, range, routePrefix, type Setup } from "./scenarios.ts";
 
 const functions = (upstream: string): Record<Fn, string> => ({
@@ -74,14 +75,28 @@ function routes({ fn, worker, routes, cache, files, apiKey, plugins, neighbour }
   return [{ name: "all", paths: ["/**"], service: "up", plugins: caching, modules: fn ? ["fn"] : [] }];
 }
 
+const QUEUE_RESOURCES = {
+  // The backlog alone would reach the default limit.
+  collections: [{ name: "jobs", queue: true, max_messages: 1_000_000 }],
+  modules: [{ name: "fn", source: QUEUE_MODULE, env: { JOBS: { queue: "jobs" } }, consumes: [{ queue: "jobs" }] }],
+  routes: [{ name: "fn", paths: ["/**"], modules: ["fn"] }],
+};
+
 /** Writes the configuration and returns the command line. `limits` applies to the scenario's modules. */
 export function dgate(binary: string, fixture: Fixture, setup: Setup, limits?: object): string[] {
+  const hasQueue = setup.backlog !== undefined;
+  const hasStorage = hasQueue || setup.project;
   const configuration = {
     version: 1,
+    storage: hasStorage ? { path: "storage" } : undefined,
     log: setup.log ? undefined : { level: "warn", access: false },
     proxy: {
       workers: 1,
-      listen: [setup.h2 ? fixture.h2c : fixture.http, ...(setup.neighbour ? [fixture.functions] : [])],
+      listen: [
+        setup.h2 ? fixture.h2c : fixture.http,
+        ...(setup.neighbour ? [fixture.functions] : []),
+        ...fixture.modules,
+      ],
       tls:
         setup.tls || setup.neighbour
           ? { listen: [fixture.tls], cert_file: fixture.cert, key_file: fixture.key }
@@ -95,8 +110,10 @@ export function dgate(binary: string, fixture: Fixture, setup: Setup, limits?: o
       modules: modules(fixture, setup, limits),
       routes: routes(setup),
       consumers: consumers(setup),
+      ...(hasQueue && QUEUE_RESOURCES),
     },
   };
   // JSON is valid YAML. Most users write YAML, so the memory measurement must include that parser.
-  return [binary, "serve", "-c", fixture.write("dgate.yaml", JSON.stringify(configuration, null, 1))];
+  const command = [binary, "serve", "-c", fixture.write("dgate.yaml", JSON.stringify(configuration, null, 1))];
+  return hasStorage ? ["env", "-u", "DGATE_STORAGE", ...command] : command;
 }

@@ -5,7 +5,7 @@ import { once } from "node:events";
 import { mkdirSync, mkdtempSync, writeFileSync } from "node:fs";
 import { type AddressInfo, createServer } from "node:net";
 import { join } from "node:path";
-import { FILES, range, type Setup } from "./scenarios.ts";
+import { FILES, PROJECT, range, type Setup } from "./scenarios.ts";
 
 /**
  * All TLS clients request this group. Some systems prefer P-384, which makes OpenSSL's handshakes several times as
@@ -22,8 +22,11 @@ export interface Fixture {
   admin: string;
   upstream: string;
   h2Upstream: string;
+  redis: string;
   /** The listener for the function of a latency scenario. */
   functions: string;
+  /** The listeners for the modules of a project scenario, in the order of `PROJECT`. */
+  modules: string[];
   cert: string;
   key: string;
   /** Writes a file in the folder, and returns its path. */
@@ -39,10 +42,19 @@ async function freeAddresses(count: number): Promise<string[]> {
   return addresses;
 }
 
-export async function createFixture(parent: string, { neighbour }: Setup): Promise<Fixture> {
+export async function createFixture(parent: string, { neighbour, project }: Setup): Promise<Fixture> {
   const folder = mkdtempSync(join(parent, "run-"));
-  const [http = "", tls = "", h2c = "", admin = "", upstream = "", h2Upstream = "", functions = ""] =
-    await freeAddresses(7);
+  const [
+    http = "",
+    tls = "",
+    h2c = "",
+    admin = "",
+    upstream = "",
+    h2Upstream = "",
+    redis = "",
+    functions = "",
+    ...modules
+  ] = await freeAddresses(8 + (project ? PROJECT.length : 0));
   const key = neighbour ? "rsa:2048" : "ec -pkeyopt ec_paramgen_curve:P-256";
   const request = `req -x509 -newkey ${key} -nodes -days 2 -subj /CN=localhost
     -addext subjectAltName=DNS:localhost,IP:127.0.0.1 -keyout key.pem -out cert.pem`;
@@ -61,7 +73,9 @@ export async function createFixture(parent: string, { neighbour }: Setup): Promi
     admin,
     upstream,
     h2Upstream,
+    redis,
     functions,
+    modules,
     cert: `${folder}/cert.pem`,
     key: `${folder}/key.pem`,
     write,

@@ -5,7 +5,7 @@ import { join } from "node:path";
 import { setTimeout } from "node:timers/promises";
 import { type Fixture, KEY_EXCHANGE } from "./fixture.ts";
 import type { NeighbourTask } from "./neighbour.ts";
-import { connect, get, sendAt } from "./open-loop.ts";
+import { connect, send, sendAt } from "./open-loop.ts";
 import { isRunning, type Program, start } from "./processes.ts";
 import { type Neighbour, range } from "./scenarios.ts";
 import { threadTime } from "./usage.ts";
@@ -27,7 +27,7 @@ async function calibrate(server: Program, socket: Socket): Promise<number> {
   let steps = 20_000;
   for (const _ of range(4)) {
     const before = threadTime(server.pid);
-    for (const _ of range(10)) await get(socket, `/work/sum/${steps * 4}`);
+    for (const _ of range(10)) await send(socket, `/work/sum/${steps * 4}`);
     steps = Math.round((steps * 40_000) / (threadTime(server.pid) - before));
   }
   return steps;
@@ -41,9 +41,9 @@ async function prepare({ fixture, server, seconds }: Target, neighbour: Neighbou
   const socket = await connect(address);
   try {
     if (neighbour.kind === "garbage") {
-      for (const _ of range(100)) await get(socket, "/work/grow/2000");
+      for (const _ of range(100)) await send(socket, "/work/grow/2000");
       // DGate returns an engine to its worker after some cheap calls.
-      for (const _ of range(100)) await get(socket, "/work/sum/0");
+      for (const _ of range(100)) await send(socket, "/work/sum/0");
       return { kind: "random", address, seconds, path: "/work/cycles/3", rate: 800 };
     }
     const path = `/work/sum/${Math.round((await calibrate(server, socket)) * neighbour.ms)}`;

@@ -15,9 +15,10 @@ import {
   updateBaseline,
 } from "./baseline.ts";
 import { describeRun } from "./conditions.ts";
-import { measure, type Options } from "./measure.ts";
+import { measure } from "./measure.ts";
 import { stopAll } from "./processes.ts";
 import { median, type Row, series, summary, tables, workerdSummary } from "./report.ts";
+import type { Options } from "./run.ts";
 import {
   type Gateway,
   GROUPS,
@@ -34,7 +35,7 @@ import { allowedCores } from "./usage.ts";
 const TARGET = process.env.CARGO_TARGET_DIR ?? "target";
 const DEFAULT_REQUESTS = 5000;
 
-const HELP = `Compare DGate with nginx, HAProxy, Caddy, Traefik, nginx with Lua, and workerd
+const HELP = `Compare DGate with nginx, HAProxy, Caddy, Traefik, nginx with Lua, workerd, and BullMQ with Redis
 
 Usage: just compare [OPTIONS] [SCENARIO]...
 
@@ -44,7 +45,7 @@ of the gateway's core. Results go to stdout. The exit code is 1 if a response is
 
 Options:
   --rounds N      Runs of each gateway in each scenario [default: 5, or 1 with --instructions]
-  --seconds N     Length of a run, after a warm-up of one second, or five in workerd scenarios [default: 3]
+  --seconds N     Length of a run, after a warm-up of one second, or five beside workerd and BullMQ [default: 3]
   --peers LIST    Gateways to compare with, or none [default: ${PEER_NAMES.join(",")}]
   --instructions  Count DGate's instructions per request with callgrind, and save profiles in ${TARGET}/compare
   --requests N    Requests that --instructions counts [default: ${DEFAULT_REQUESTS}; slow functions send 1/8 or 1/32 of them]

@@ -12,47 +12,21 @@ import { createFixture, type Fixture, origin } from "./fixture.ts";
 import { latencies } from "./latency.ts";
 import { CONNECTIONS, forRequests, forSeconds, type Load } from "./load.ts";
 import { PEERS, upstream } from "./peers.ts";
-import { type Program, run, start, stopAll } from "./processes.ts";
-import { isNoisy, percentile, type Result } from "./report.ts";
+import { run, start, stopAll } from "./processes.ts";
+import { deploy, projectRestart, projectTest, rotateSecret } from "./project.ts";
+import { queue } from "./queue.ts";
+import { percentile, type Result } from "./report.ts";
+import { memoryMetrics, type Options, type RunContext, timed } from "./run.ts";
 import { type Gateway, GET, hasModule, range, type Scenario } from "./scenarios.ts";
-import { coreTime, cpuTime, heapKiB, pssMiB, threadTime, waitForQuiet } from "./usage.ts";
-
-export interface Options {
-  binary: string;
-  seconds: number;
-  /**
-   * If set, callgrind counts instructions for `requests` requests, and saves its output in the `profiles` directory.
-   */
-  callgrind?: { requests: number; profiles: string };
-  folder: string;
-  loadCore: number;
-  gatewayCore: number;
-}
+import { heapKiB, threadTime, waitForQuiet } from "./usage.ts";
 
 /** Resources are created and deleted in batches of this size, so that their total stays nearly constant. */
 const BATCH = 20;
 /** Code runs about 50 times slower under callgrind, so module limits and timeouts must be raised. */
 const CALLGRIND = { limits: { cpu: "20s", wall: "10m" }, timeout: 3600 };
 
-interface RunContext extends Options {
-  fixture: Fixture;
-  scenario: Scenario;
-  server: Program;
-}
-
 async function send({ loadCore, fixture }: RunContext, load: Load, timeout: number): Promise<number> {
   return load.parse(await run(load.command, loadCore, fixture.folder, timeout));
-}
-
-/** Measures the gateway's CPU time during `work`, which returns its operation count. */
-async function timed({ server, gatewayCore }: RunContext, work: () => Promise<number>) {
-  const now = () => ({ ...cpuTime(server.pid), ...coreTime(gatewayCore), wall: performance.now() * 1000 });
-  const before = now();
-  const count = await work();
-  const after = now();
-  const spent = (name: keyof typeof before) => after[name] - before[name];
-  const noisy = isNoisy(spent("wall"), spent("total"), spent("busy"), spent("stolen"));
-  return { count, total: spent("total"), user: spent("user"), noisy };
 }
 
 async function requests(context: RunContext): Promise<Result> {
@@ -60,6 +34,8 @@ async function requests(context: RunContext): Promise<Result> {
   // V8 needs some seconds to optimize a large program.
   await load(context.scenario.worker ? 5 : 1);
   const { count, total, user, noisy } = await timed(context, () => load(context.seconds));
+  const { operations } = context.scenario;
+  if (operations) return { metrics: { operation: total / count / operations }, noisy };
   return { metrics: { cpu: total / count, user: user / count }, noisy };
 }
 
@@ -93,7 +69,7 @@ async function connectionMemory(
 
 async function memory({ server }: RunContext): Promise<Result> {
   await setTimeout(1000);
-  return { metrics: { memory: pssMiB(server.pid, "Pss"), private: pssMiB(server.pid, "Pss_Anon") } };
+  return { metrics: memoryMetrics(server) };
 }
 
 async function latency(context: RunContext): Promise<Result> {
@@ -154,6 +130,7 @@ async function instructions(context: RunContext, baseRequests: number, profiles:
 
 const MEASUREMENTS: Record<Scenario["measures"], (context: RunContext) => Promise<Result>> = {
   request: requests,
+  operation: requests,
   sequential,
   memory,
   latency,
@@ -161,9 +138,14 @@ const MEASUREMENTS: Record<Scenario["measures"], (context: RunContext) => Promis
   stalled: (context) => connectionMemory(context, openStalled, context.scenario.requestsPerConnection),
   route: (context) => changes(context, "route"),
   consumer: (context) => changes(context, "consumer"),
+  queue,
+  restart: projectRestart,
+  deploy,
+  test: projectTest,
+  rotation: rotateSecret,
 };
 
-function command(gateway: Gateway, fixture: Fixture, scenario: Scenario, { binary, callgrind }: Options): string[] {
+function commandLine(gateway: Gateway, fixture: Fixture, scenario: Scenario, { binary, callgrind }: Options): string[] {
   if (gateway !== "DGate") return PEERS[gateway](fixture, scenario);
   if (!callgrind) return dgate(binary, fixture, scenario);
   const options = [
@@ -192,10 +174,11 @@ export async function measure(gateway: Gateway, scenario: Scenario, options: Opt
   const fixture = await createFixture(options.folder, scenario);
   try {
     await check(start(upstream(fixture), loadCore, fixture.folder), `http://${fixture.upstream}`, fixture, GET);
-    const server = start(command(gateway, fixture, scenario, options), gatewayCore, fixture.folder);
+    const command = commandLine(gateway, fixture, scenario, options);
+    const server = start(command, gatewayCore, fixture.folder);
     const checkGateway = gateway === "Traefik" ? checkWithRetries : check;
     await checkGateway(server, origin(fixture, scenario), fixture, scenario);
-    const context = { ...options, fixture, scenario, server };
+    const context = { ...options, fixture, scenario, gateway, server, command };
     if (callgrind) return await instructions(context, callgrind.requests, callgrind.profiles);
     return await MEASUREMENTS[measures](context);
   } finally {

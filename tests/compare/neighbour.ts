@@ -6,7 +6,7 @@ import { once } from "node:events";
 import { Duplex } from "node:stream";
 import { setTimeout } from "node:timers/promises";
 import tls from "node:tls";
-import { connect, get, sendAt } from "./open-loop.ts";
+import { connect, send, sendAt } from "./open-loop.ts";
 
 export type NeighbourTask = { address: string; seconds: number } & (
   | { kind: "random"; path: string; rate: number }
@@ -59,7 +59,7 @@ async function perform(task: NeighbourTask): Promise<void> {
   }
   await Promise.all(
     sockets.map(async (socket) => {
-      while (performance.now() < end) await get(socket, task.path);
+      while (performance.now() < end) await send(socket, task.path);
     }),
   );
 }

@@ -1,5 +1,5 @@
-// A minimal HTTP/1.1 client for latency scenarios. It sends requests at planned times whether or not earlier ones have
-// finished, so a stalled gateway cannot slow down the measurement.
+// A minimal HTTP/1.1 client for latency and queue scenarios. `sendAt` sends requests at planned times whether or not
+// earlier ones have finished, so a stalled gateway cannot slow down the measurement.
 
 import { once } from "node:events";
 import net from "node:net";
@@ -21,8 +21,8 @@ export function isComplete(received: string): boolean {
   return received.length >= headEnd + 4 + Number(length);
 }
 
-/** Sends a GET, and resolves when the response is complete. */
-export function get(socket: net.Socket, path: string): Promise<void> {
+/** Sends a GET, or a POST of an ASCII `body`, and resolves when the response is complete. */
+export function send(socket: net.Socket, path: string, body?: string): Promise<void> {
   return new Promise((resolve, reject) => {
     let received = "";
     const onClose = () => reject(new Error("the gateway closed a connection"));
@@ -38,7 +38,8 @@ export function get(socket: net.Socket, path: string): Promise<void> {
     };
     if (socket.destroyed) return onClose();
     socket.on("data", onData).on("close", onClose).on("error", reject);
-    socket.write(`GET ${path} HTTP/1.1\r\nHost: localhost\r\n\r\n`);
+    const head = `${path} HTTP/1.1\r\nHost: localhost\r\n`;
+    socket.write(body ? `POST ${head}Content-Length: ${body.length}\r\n\r\n${body}` : `GET ${head}\r\n`);
   });
 }
 
@@ -49,10 +50,10 @@ export function get(socket: net.Socket, path: string): Promise<void> {
 export async function sendAt(sockets: net.Socket[], path: string, offsets: number[]): Promise<number[]> {
   const idle = [...sockets];
   const waiting: ((socket: net.Socket) => void)[] = [];
-  const send = async () => {
+  const timeRequest = async () => {
     const since = performance.now();
     const socket = idle.shift() ?? (await new Promise<net.Socket>((resolve) => waiting.push(resolve)));
-    await get(socket, path);
+    await send(socket, path);
     const latency = performance.now() - since;
     const next = waiting.shift();
     if (next) next(socket);
@@ -64,7 +65,7 @@ export async function sendAt(sockets: net.Socket[], path: string, offsets: numbe
   for (const offset of offsets) {
     const early = start + offset - performance.now();
     if (early > 0) await setTimeout(early);
-    const request = send();
+    const request = timeRequest();
     // `Promise.all` reports the failure.
     request.catch(() => {});
     requests.push(request);

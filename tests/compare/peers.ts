@@ -3,9 +3,10 @@
 //
 // Each peer runs one worker, uses keep-alive connections on both sides, and never buffers bodies on disk.
 
-import { readFileSync } from "node:fs";
-import { resolve } from "node:path";
-import { bundle } from "./bundle.ts";
+import { execFileSync } from "node:child_process";
+import { readFileSync, symlinkSync } from "node:fs";
+import { join, resolve } from "node:path";
+import { bundle, PACKAGES } from "./bundle.ts";
 import type { Fixture } from "./fixture.ts";
 import { caddy, traefik } from "./go-peers.ts";
 import {
@@ -16,11 +17,14 @@ import {
   HELLO,
   LARGE,
   type Peer,
+  PROJECT,
   range,
   routePrefix,
   type Setup,
+  type Worker,
 } from "./scenarios.ts";
 import { LUA_MODULES, nginxModule, program } from "./tools.ts";
+import { SECRET } from "./workers/issuer.ts";
 
 /** `just` runs in the root of the repository. */
 const FUNCTIONS = resolve("tests/compare/functions");
@@ -192,29 +196,48 @@ function workerdLatencySockets(fixture: Fixture): string {
   return `
     (name = "http", address = "${fixture.http}", http = (), service = "up"),
     (name = "tls", address = "${fixture.tls}", https = (tlsOptions = (keypair = ${keypair})), service = "up"),
-    (name = "functions", address = "${fixture.functions}", http = (), service = "fn")`;
+    (name = "functions", address = "${fixture.functions}", http = (), service = "neighbour")`;
+}
+
+function workerdSockets(fixture: Fixture, { neighbour, project, worker }: Setup): string {
+  if (neighbour) return workerdLatencySockets(fixture);
+  const socket = (service: string, address?: string) =>
+    `(name = "${service}", address = "${address}", http = (), service = "${service}")`;
+  if (project)
+    return [socket("up", fixture.http), ...PROJECT.map((name, n) => socket(name, fixture.modules[n]))].join();
+  if (worker) return socket(worker, fixture.http);
+  throw new Error("workerd only runs the functions in tests/compare/workers");
+}
+
+function workerdService(fixture: Fixture, worker: Worker | "neighbour"): string {
+  fixture.write(`${worker}.js`, bundle(worker));
+  return `(name = "${worker}", worker = (
+    compatibilityDate = "2025-01-01",
+    modules = [(name = "worker.js", esModule = embed "${worker}.js")],
+    bindings = [(name = "UPSTREAM", text = "http://${fixture.upstream}"), (name = "SECRET", text = "${SECRET}")],
+  ))`;
 }
 
 function workerd(fixture: Fixture, setup: Setup): string[] {
-  const worker = setup.neighbour ? "neighbour" : setup.worker;
-  if (!worker) throw new Error("workerd only runs the functions in tests/compare/workers");
-  fixture.write("worker.js", bundle(worker));
-  const functionSocket = `(name = "http", address = "${fixture.http}", http = (), service = "fn")`;
+  const workers = setup.project ? PROJECT : [setup.worker ?? ("neighbour" as const)];
   const configuration = `
     using Workerd = import "/workerd/workerd.capnp";
     const config :Workerd.Config = (
-      sockets = [${setup.neighbour ? workerdLatencySockets(fixture) : functionSocket}],
+      sockets = [${workerdSockets(fixture, setup)}],
       services = [
-        (name = "fn", worker = (
-          compatibilityDate = "2025-01-01",
-          modules = [(name = "worker.js", esModule = embed "worker.js")],
-          bindings = [(name = "UPSTREAM", text = "http://${fixture.upstream}")],
-        )),
+        ${workers.map((worker) => workerdService(fixture, worker)).join()},
         (name = "up", external = (address = "${fixture.upstream}", http = ())),
         (name = "internet", network = (allow = ["local"])),
       ],
     );`;
   return [program("workerd"), "serve", fixture.write("workerd.capnp", configuration)];
+}
+
+function bullmq(fixture: Fixture): string[] {
+  symlinkSync(PACKAGES, join(fixture.folder, "node_modules"));
+  // If Node.js removed the types itself, that would count as startup time.
+  const script = execFileSync(`${PACKAGES}/.bin/esbuild`, ["tests/compare/bullmq.ts"], { encoding: "utf8" });
+  return [process.execPath, fixture.write("bullmq.mjs", script), fixture.http, fixture.redis];
 }
 
 export const PEERS: Record<Peer, (fixture: Fixture, setup: Setup) => string[]> = {
@@ -224,4 +247,5 @@ export const PEERS: Record<Peer, (fixture: Fixture, setup: Setup) => string[]> =
   Traefik: traefik,
   Lua: lua,
   workerd,
+  BullMQ: bullmq,
 };

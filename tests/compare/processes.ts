@@ -65,6 +65,14 @@ export async function run(command: string[], core: number, folder: string, secon
   throw new Error(`${command[0]} ${code === null ? "did not finish" : "failed"}:\n${program.output().slice(-600)}`);
 }
 
+/** Stops a program gracefully, or kills it after a minute. */
+export async function stop(program: Program): Promise<void> {
+  process.kill(program.pid, "SIGTERM");
+  const timer = setTimeout(() => kill(program.pid), 60_000);
+  await program.ended;
+  clearTimeout(timer);
+}
+
 /** Kills all started programs. The signals are sent synchronously, so this also works in an exit handler. */
 export function stopAll(): Promise<unknown> {
   for (const pid of running.keys()) kill(pid);

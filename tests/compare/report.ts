@@ -5,8 +5,13 @@ import { type Gateway, PEER_NAMES } from "./scenarios.ts";
 const METRICS = {
   cpu: { title: "CPU per request, in µs", digits: 1 },
   user: { title: "User time per request, in µs", digits: 1 },
+  operation: { title: "CPU per chunk or clone, in µs", digits: 1 },
+  message: { title: "CPU per message, for its send and its delivery, in µs", digits: 1 },
   instructions: { title: "Instructions per request", digits: 0 },
   latency: { title: "99th percentile of the latency of proxied requests, in ms", digits: 1 },
+  startup: { title: "Startup time, in ms", digits: 0 },
+  startupCpu: { title: "CPU for startup, in ms", digits: 0 },
+  task: { title: "CPU per task, in the command and the gateway, in ms", digits: 0 },
   memory: { title: "Resident memory (PSS), in MiB", digits: 1 },
   private: { title: "Private memory (anonymous PSS), in MiB", digits: 1 },
   held: { title: "Memory per connection or download (RssAnon), in KiB", digits: 0 },
@@ -16,7 +21,7 @@ type Metric = keyof typeof METRICS;
 
 export interface Result {
   metrics: Partial<Record<Metric, number>>;
-  /** Undefined if other processes cannot affect the measurement. */
+  /** Undefined if other processes cannot affect the measurement, or if it is too short for the check. */
   noisy?: boolean;
 }
 

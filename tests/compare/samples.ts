@@ -73,6 +73,15 @@ const push = JSON.stringify({ ref: "refs/heads/main", commits: list(10, commit) 
 
 export const PUSH = { body: push, signature: `sha256=${createHmac("sha256", SECRET).update(push).digest("hex")}` };
 
+/** A webhook with Stripe's signature, which is valid for five minutes. */
+export function stripeWebhook(secret: string) {
+  const type = "invoice.paid";
+  const body = JSON.stringify({ id: "evt_1", object: "event", type });
+  const time = Math.floor(Date.now() / 1000);
+  const signature = createHmac("sha256", secret).update(`${time}.${body}`).digest("hex");
+  return { body, headers: { "Stripe-Signature": `t=${time},v1=${signature}` }, response: { type } };
+}
+
 const HOTELS = ["north", "east", "south", "west"];
 
 const booking = (n: number) => ({

@@ -3,13 +3,25 @@
 
 import { ARTICLE, BOOKINGS, FEED, ORDER, PUSH, QUERY, ROOMS, TOKEN, USER_AGENT } from "./samples.ts";
 
-export const PEER_NAMES = ["nginx", "HAProxy", "Caddy", "Traefik", "Lua", "workerd"] as const;
+export const PEER_NAMES = ["nginx", "HAProxy", "Caddy", "Traefik", "Lua", "workerd", "BullMQ"] as const;
 export type Peer = (typeof PEER_NAMES)[number];
 export type Gateway = "DGate" | Peer;
 export type Fn = "hello" | "modify" | "compute" | "fetch";
-/** A function in `workers/` that uses npm packages. */
+/** A function in `workers/`. */
 export type Worker =
-  "hono" | "jose" | "webhook" | "fanout" | "agent" | "template" | "reshape" | "graphql" | "xml" | "markdown";
+  | "hono"
+  | "jose"
+  | "webhook"
+  | "fanout"
+  | "agent"
+  | "template"
+  | "reshape"
+  | "graphql"
+  | "xml"
+  | "markdown"
+  | "stripe"
+  | "transforms"
+  | "clone";
 
 /**
  * The load beside which a latency scenario sends its requests. A `function` of `ms` takes a third of the CPU time, and a
@@ -33,6 +45,10 @@ export interface Setup {
   /** A list of modules in `plugins.ts`. */
   plugins?: "chain" | "chain-sync" | "middleware";
   neighbour?: Neighbour;
+  /** Runs a durable queue, with this number of delayed messages. */
+  backlog?: number;
+  /** Serves the modules of `PROJECT`. DGate receives them with `dgate apply`. */
+  project?: boolean;
   routes?: number;
   consumers?: number;
 }
@@ -42,11 +58,30 @@ export interface Scenario extends Setup {
   description: string;
   /**
    * - `request`, `sequential`: the CPU time of a request, under full load or one at a time.
+   * - `operation`: the CPU time of one of the `operations` in a request.
    * - `memory`, `idle`, `stalled`: the memory after startup, per idle connection, or per unread download.
    * - `route`, `consumer`: the CPU time of creating such a resource.
    * - `latency`: the 99th percentile of proxied requests beside the `neighbour`.
+   * - `queue`: a restart, and the CPU time of a message.
+   * - `restart`, `deploy`, `test`, `rotation`: the CPU time of that task in a project.
    */
-  measures: "request" | "sequential" | "memory" | "idle" | "stalled" | "route" | "consumer" | "latency";
+  measures:
+    | "request"
+    | "operation"
+    | "sequential"
+    | "memory"
+    | "idle"
+    | "stalled"
+    | "route"
+    | "consumer"
+    | "latency"
+    | "queue"
+    | "restart"
+    | "deploy"
+    | "test"
+    | "rotation";
+  /** For `operation`. */
+  operations?: number;
   /** For `sequential`: the requests per second on one HTTPS connection. Without it, each request opens a connection. */
   rate?: number;
   /** For `idle` and `stalled`. */
@@ -212,6 +247,53 @@ const LATENCY: Scenario[] = [
   latency("gc", "beside garbage collection with 200,000 rows", { kind: "garbage" }),
 ];
 
+const OPERATIONS = 200;
+
+function builtIn(worker: Worker, description: string, overrides: Partial<Scenario>): Scenario {
+  const load = { paths: [`/fn?count=${OPERATIONS}`], operations: OPERATIONS, connections: 1 };
+  return proxy(worker, description, { measures: "operation", worker, peers: ["workerd"], ...load, ...overrides });
+}
+
+const BUILT_INS: Scenario[] = [
+  builtIn("transforms", "a chunk passes through four transform streams", { response: { sum: 4 * OPERATIONS } }),
+  builtIn("clone", "structuredClone of 3 KiB of JSON", { body: PUSH.body, response: JSON.parse(PUSH.body) }),
+];
+
+function queue(name: string, description: string, backlog: number): Scenario {
+  const response = { stored: 0, delivered: 0, idSum: 0 };
+  return proxy(name, description, { measures: "queue", backlog, peers: ["BullMQ"], paths: ["/status"], response });
+}
+
+const QUEUES: Scenario[] = [
+  queue("queue", "a durable queue", 0),
+  queue("queue-backlog", "a durable queue with 100,000 delayed messages", 100_000),
+];
+
+/** The modules of the project scenarios. Only `stripe` has no scenario of its own. */
+export const PROJECT: Worker[] = [
+  "hono",
+  "jose",
+  "webhook",
+  "agent",
+  "template",
+  "reshape",
+  "graphql",
+  "xml",
+  "markdown",
+  "stripe",
+];
+
+function project(measures: Scenario["measures"], description: string, peers: Peer[] = []): Scenario {
+  return proxy(`project-${measures}`, description, { measures, project: true, peers });
+}
+
+const PROJECT_TASKS: Scenario[] = [
+  project("restart", "a restart, until each of ten modules has responded", ["workerd"]),
+  project("deploy", "deploying one changed module of ten"),
+  project("test", "one more test of the project"),
+  project("rotation", "rotating the secret of the largest module"),
+];
+
 export const SCENARIOS: Scenario[] = [
   GET,
   proxy("get-logged", "GET with an access log", { log: true, peers: ["nginx", "Caddy", "Traefik"] }),
@@ -304,6 +386,9 @@ export const SCENARIOS: Scenario[] = [
     response: ARTICLE.html,
     connections: 2,
   }),
+  ...BUILT_INS,
+  ...PROJECT_TASKS,
+  ...QUEUES,
   ...LATENCY,
   proxy("memory", "memory after startup", { measures: "memory" }),
   proxy("memory-routes", "memory with 5,000 routes", {
@@ -319,12 +404,15 @@ export const SCENARIOS: Scenario[] = [
 ];
 
 const namesOf = (scenarios: Scenario[]) => scenarios.map(({ name }) => name);
-const FUNCTIONS = namesOf(SCENARIOS.filter(({ worker }) => worker !== undefined));
+const FUNCTIONS = namesOf(SCENARIOS.filter(({ worker, measures }) => worker && measures === "request"));
 
 /** Names that select several scenarios. `readme` and `manual` produce the figures in the README and in docs/performance.md. */
 export const GROUPS = new Map([
   ["readme", ["get", "h2", "fn-modify", "fn-chain", ...FUNCTIONS, ...namesOf(LATENCY), "memory"]],
   ["latency", namesOf(LATENCY)],
+  ["built-ins", namesOf(BUILT_INS)],
+  ["project", namesOf(PROJECT_TASKS)],
+  ["queues", namesOf(QUEUES)],
   ["production", namesOf(PRODUCTION)],
   [
     "manual",
@@ -333,6 +421,7 @@ export const GROUPS = new Map([
       ...namesOf(PRODUCTION),
       ...["fn-modify", "fn-chain", "fn-middleware"],
       ...FUNCTIONS,
+      ...namesOf([...BUILT_INS, ...PROJECT_TASKS, ...QUEUES]),
       ...namesOf(LATENCY),
     ],
   ],

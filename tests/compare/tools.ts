@@ -53,6 +53,7 @@ function missingPackages(peers: Peer[], callgrind: boolean): string[] {
     "nginx-light": hasProgram("nginx"),
     "libnginx-mod-http-lua": hasModules(LUA_MODULES),
     haproxy: !peers.includes("HAProxy") || hasProgram("haproxy"),
+    "redis-server": !peers.includes("BullMQ") || hasProgram("redis-server"),
     "lua-cjson": !peers.includes("Lua") || hasCjson(),
     gcc: !callgrind || hasProgram("cc"),
     valgrind: !callgrind || hasProgram("vgdb"),

@@ -23,15 +23,25 @@ function processAndChildren(pid: number): number[] {
   return [pid, ...(read(`${pid}/task/${pid}/children`).match(/\d+/g) ?? []).map(Number)];
 }
 
-export function cpuTime(pid: number): { total: number; user: number } {
-  const stats = processAndChildren(pid).map((member) =>
-    read(`${member}/stat`)
-      .replace(/^.*\) /s, "")
-      .split(" "),
-  );
-  const field = (index: number) => sum(stats.map((fields) => Number(fields[index]))) * TICK;
-  return { total: field(11) + field(12), user: field(11) };
+function processTimes(pid: number) {
+  const fields = read(`${pid}/stat`)
+    .replace(/^.*\) /s, "")
+    .split(" ");
+  const time = (index: number) => Number(fields[index]) * TICK;
+  return { user: time(11), system: time(12), exitedChildren: time(13) + time(14) };
 }
+
+/** The total includes children that have exited, such as the process in which Redis rewrites its log. */
+export function cpuTime(pid: number): { total: number; user: number } {
+  const times = processAndChildren(pid).map(processTimes);
+  return {
+    total: sum(times.map(({ user, system, exitedChildren }) => user + system + exitedChildren)),
+    user: sum(times.map(({ user }) => user)),
+  };
+}
+
+/** The CPU time of the commands that this process has run to completion, including their children. */
+export const commandTime = () => processTimes(process.pid).exitedChildren;
 
 /** Unlike `cpuTime`, this is precise enough for a light load, but it omits threads that have exited. */
 export function threadTime(pid: number): number {
