@@ -66,8 +66,10 @@ async function save(page) {
 
 test("a queue is edited while its backlog changes", async (t) => {
   const { gateway, page } = await queuePage(t, "?edit=1");
-  await page.getByText("More fields").last().click();
-  await page.getByLabel("max_messages", { exact: true }).fill("20");
+  const editor = page.getByRole("textbox", { name: "YAML" });
+  const yaml = await editor.inputValue();
+  assert.doesNotMatch(yaml, /backlog/);
+  await editor.fill(`${yaml}max_messages: 20\n`);
   await gateway.api("DELETE", "document/default/jobs/b");
   await save(page);
   const { queue, max_messages } = await gateway.api("GET", "collection/default/jobs");

@@ -175,8 +175,8 @@ test("Workers under development send and consume, without storage", async (t) =>
 test("a consumer that DGate cannot run is an error in the wrangler file", (t) => {
   for (const [consumer, error] of [
     [{ type: "http_pull" }, /wrangler\.json:1:\d+: .*does not support pull consumers/],
-    [{ max_batch_size: 101 }, /wrangler\.json:1:\d+: .*max_batch_size.*100/],
-    [{ max_batch_timeout: 61 }, /wrangler\.json:1:\d+: .*max_batch_timeout.*60/],
+    [{ max_batch_size: 101 }, /wrangler\.json:1:\d+: expected at most 100/],
+    [{ max_batch_timeout: 61 }, /wrangler\.json:1:\d+: expected at most 60/],
   ]) {
     const { status, text } = queueWorkers(t, consumer).dgate("deploy", "mail");
     assert.equal(status, 78, text);

@@ -141,6 +141,11 @@ fn rejects_an_incomplete_or_ambiguous_selection() {
             "no KEY",
         ),
         (
+            format!("patch documents {selection}"),
+            2,
+            "expected FIELD=VALUE",
+        ),
+        (
             format!("delete collections {selection}"),
             2,
             "do not belong",

@@ -292,7 +292,7 @@ fn query_parameters(operation: &Operation, kind: Option<Kind>) -> Vec<Value> {
     }
     let applies = |name: &str| match (name, kind) {
         ("namespace", Some(Kind::Namespace)) | ("tag", Some(Kind::Document)) => false,
-        ("collection", Some(kind)) => kind == Kind::Document,
+        ("collection" | "state", Some(kind)) => kind == Kind::Document,
         ("cascade", Some(kind)) => matches!(kind, Kind::Namespace | Kind::Collection),
         _ => true,
     };

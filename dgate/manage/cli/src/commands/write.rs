@@ -59,6 +59,8 @@ pub struct Write {
 /// Arguments of `dgate patch`.
 #[derive(clap::Args)]
 #[command(mut_arg("namespace", messages::namespace_option))]
+// `mut_arg` would move KEY behind the fields.
+#[command(mut_args(|arg| if arg.get_id() == "resource" { arg.required_unless_present("collection") } else { arg }))]
 #[command(mut_arg("collection", |option| option.conflicts_with("file")))]
 pub struct Patch {
     #[command(flatten)]

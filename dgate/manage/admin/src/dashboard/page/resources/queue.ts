@@ -89,7 +89,7 @@ async function confirmAndChange(action: Action, queue: Queue, messages: Message[
 export async function queuePanels(view: View, queue: Queue): Promise<Child> {
   const { namespace, collection } = queue;
   const canWrite = mayWrite("document", namespace);
-  const tiles = h("dl", { class: "tiles", "aria-label": "Backlog" });
+  const tiles = h("dl", { class: "tiles" });
   const list = h("div");
   let state = view.query.get("state") ?? "";
 
@@ -121,7 +121,7 @@ export async function queuePanels(view: View, queue: Queue): Promise<Child> {
       delivery?.attempts ?? 0,
       delivery?.due && timeElement(delivery.due),
       delivery?.error,
-      ...(canWrite ? [h("div", { class: "row" }, buttons)] : []),
+      ...(canWrite ? [h("div", { class: "row message-actions" }, buttons)] : []),
     ];
   }
 
@@ -155,7 +155,7 @@ export async function queuePanels(view: View, queue: Queue): Promise<Child> {
   const create = href(["resources", "new"], { ...queue, kind: "document" });
   await Promise.all([poll(view.signal, 5000, loadBacklog), loadMessages()]);
   return [
-    tiles,
+    panel("Backlog", tiles),
     panel(
       "Messages",
       h(
