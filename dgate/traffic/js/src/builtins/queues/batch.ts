@@ -20,12 +20,13 @@ interface NativeBatch {
 
 interface RetryOptions {
   delaySeconds?: number;
+  error?: string;
 }
 
 /** Records the outcome of the message at an index, unless it has one. */
 interface Decisions {
   ack(index: number): void;
-  retry(index: number, delaySeconds: number | undefined): void;
+  retry(index: number, delaySeconds: number | undefined, error: string): void;
 }
 
 class Message {
@@ -50,7 +51,8 @@ class Message {
   }
 
   retry(options?: RetryOptions): void {
-    this.#decisions.retry(this.#index, options?.delaySeconds);
+    const error = String(options?.error ?? "the handler called `retry`").toWellFormed();
+    this.#decisions.retry(this.#index, options?.delaySeconds, error);
   }
 }
 

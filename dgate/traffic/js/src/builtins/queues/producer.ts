@@ -36,7 +36,8 @@ function checkFields<T>(value: T, what: string, known: string[]): T {
 }
 
 function toList(messages: Iterable<MessageToSend>, what: string): MessageToSend[] {
-  if (!isObject(messages) || !(Symbol.iterator in messages)) throw refusal("invalid", `${what} must be a list of messages`);
+  if (!isObject(messages) || !(Symbol.iterator in messages))
+    throw refusal("invalid", `${what} must be a list of messages`);
   return [...messages];
 }
 
@@ -55,13 +56,18 @@ export function encodeSendOption(messages: Iterable<MessageToSend>) {
   });
 }
 
+/** Executes a request of `state_request.rs` on a collection. */
+type Execute = (collection: string, request: object) => Promise<NativeMetrics>;
+
 class Queue {
   readonly #name: string;
   readonly #delaySeconds: number;
+  readonly #execute: Execute;
 
-  constructor(name: string, delaySeconds: number) {
+  constructor(name: string, delaySeconds: number, execute: Execute) {
     this.#name = name;
     this.#delaySeconds = delaySeconds;
+    this.#execute = execute;
   }
 
   async send(body: unknown, options?: SendOptions) {
@@ -78,14 +84,15 @@ class Queue {
   }
 
   async metrics() {
-    return toMetrics(await native.stateRequest(this.#name, { method: "metrics" }));
+    return toMetrics(await this.#execute(this.#name, { method: "metrics" }));
   }
 
   async #send(send: ReturnType<typeof encode>[]) {
-    const metrics = toMetrics(await native.stateRequest(this.#name, { method: "send", send }));
+    const metrics = toMetrics(await this.#execute(this.#name, { method: "send", send }));
     return { metadata: { metrics } };
   }
 }
 tag(Queue);
 
-export const open = (name: string, delaySeconds = 0) => new Queue(name, delaySeconds);
+export const open = (name: string, delaySeconds = 0, execute: Execute = native.stateRequest) =>
+  new Queue(name, delaySeconds, execute);

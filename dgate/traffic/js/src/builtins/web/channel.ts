@@ -3,8 +3,8 @@
 // Messages are delivered in a microtask. A timer would be cancelled when its request ends, and a scheduler shared by
 // all requests would then wait for that message forever.
 import { requireArguments, tag } from "dgate:idl";
-import { structuredClone } from "dgate:web/clone";
 import { MessageEvent } from "dgate:socket/events";
+import { structuredClone } from "dgate:web/clone";
 
 type Handler = ((event: Event) => unknown) | null;
 

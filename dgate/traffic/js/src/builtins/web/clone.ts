@@ -18,7 +18,8 @@ const native = natives<{
 const blobs = () => load<typeof import("dgate:web/blob")>("dgate:web/blob");
 
 const { getOwnPropertyDescriptor, getPrototypeOf, hasOwn } = Object;
-const getter = (prototype: object, name: PropertyKey) => getOwnPropertyDescriptor(prototype, name)?.get as () => unknown;
+const getter = (prototype: object, name: PropertyKey) =>
+  getOwnPropertyDescriptor(prototype, name)?.get as () => unknown;
 const TypedArray = getPrototypeOf(Uint8Array);
 const typedArrayName = getter(TypedArray.prototype, Symbol.toStringTag);
 
@@ -31,7 +32,11 @@ const CLASSES: [Class: CallableFunction, probe: () => unknown, (value: never, pr
   [Map, Map.prototype.entries, (_, entries: Iterable<unknown[]>) => [["Map"], [...entries].flat()]],
   [Set, Set.prototype.values, (_, values: Iterable<unknown>) => [["Set"], [...values]]],
   [ArrayBuffer, getter(ArrayBuffer.prototype, "byteLength"), describeBuffer],
-  [RegExp, getter(RegExp.prototype, "source"), (value: RegExp, source: string) => [["RegExp", source, `${value.flags}`]]],
+  [
+    RegExp,
+    getter(RegExp.prototype, "source"),
+    (value: RegExp, source: string) => [["RegExp", source, `${value.flags}`]],
+  ],
   [Boolean, Boolean.prototype.valueOf, (_, primitive) => [["Boxed", primitive]]],
   [Number, Number.prototype.valueOf, (_, primitive) => [["Boxed", primitive]]],
   [String, String.prototype.valueOf, (_, primitive) => [["Boxed", primitive]]],
