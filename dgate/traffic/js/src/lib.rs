@@ -150,6 +150,7 @@ pub const TYPES: &str = concat!(
     include_str!("types/sockets.d.ts"),
     include_str!("types/workers.d.ts"),
     include_str!("types/handlers.d.ts"),
+    include_str!("types/queues.d.ts"),
     include_str!("types/cloudflare.d.ts"),
     include_str!("types/tcp.d.ts"),
 );

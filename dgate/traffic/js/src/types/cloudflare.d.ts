@@ -16,13 +16,14 @@ declare module "cloudflare:workers" {
   export const env: Env;
   /** Calls the running hook's `ctx.waitUntil`. */
   export function waitUntil(work: Promise<unknown>): void;
-  /** Base class for a default export. A new instance is created for each request and each scheduled run. */
+  /** Base class for a default export. A new instance is created for each request, scheduled run and batch. */
   export abstract class WorkerEntrypoint<E = Env> {
     protected ctx: ExecutionContext;
     protected env: E;
     constructor(ctx: ExecutionContext, env: E);
     fetch?(request: Request): Response | Promise<Response>;
     scheduled?(event: ScheduledController): unknown;
+    queue?(batch: MessageBatch): unknown;
   }
   /** Can be extended, but DGate never creates an instance. */
   export abstract class DurableObject<E = Env> {

@@ -573,7 +573,12 @@ declare module "dgate/state" {
     if_revision?: number;
   }
 
-  export interface PutOptions extends Conditions {
+  export interface WriteOptions extends Conditions {
+    /** Messages for queues of this namespace. The write and its messages commit together or not at all. */
+    send?: Iterable<MessageSendRequest & { queue: string }>;
+  }
+
+  export interface PutOptions extends WriteOptions {
     /** Adds `revision` to the returned document. */
     revision?: boolean;
     /** Time until the document expires. Default: the collection's `ttl`. */
@@ -607,9 +612,10 @@ declare module "dgate/state" {
 
   /**
    * A collection. The type argument is not checked; set a `schema` on the collection for that. Every call can reject
-   * with a {@link StateError}. Ids have 1 to 256 bytes without control characters.
+   * with a {@link StateError}. Ids have 1 to 256 bytes without control characters. `send`, `sendBatch` and `metrics`
+   * need a collection with `queue: true`.
    */
-  export interface Collection<T = unknown> {
+  export interface Collection<T = unknown> extends Queue<T> {
     readonly name: string;
     /** Reads a document. */
     get(id: string, options?: ReadOptions): Promise<Document<T> | null>;
@@ -621,7 +627,7 @@ declare module "dgate/state" {
      */
     increment(id: string, options?: IncrementOptions): Promise<number>;
     /** Deletes a document, if it exists. */
-    delete(id: string, options?: Conditions): Promise<void>;
+    delete(id: string, options?: WriteOptions): Promise<void>;
     list(options?: ListOptions): Promise<Page<T>>;
   }
 
@@ -641,8 +647,8 @@ declare module "dgate/state" {
    *   overflows
    * - "not_found": the collection does not exist
    * - "forbidden": missing permission, or a private or read-only collection of another namespace
-   * - "too_large": the document is too large
-   * - "unavailable": the disk is full, read-only or has failed, or a cluster has no quorum
+   * - "too_large": the document, a message or a batch is too large
+   * - "unavailable": a queue is full, the disk is full, read-only or has failed, or a cluster has no quorum
    */
   export type StateErrorCode = "conflict" | "invalid" | "not_found" | "forbidden" | "too_large" | "unavailable";
 
@@ -995,7 +1001,7 @@ declare module "dgate/test" {
   export interface GatewayOptions {
     /**
      * The route's modules, in order. Each is a path relative to the test file, without an extension ("./jwt-check"),
-     * or an object with a source or other fields.
+     * or an object with a source or other fields. A module that exports only `scheduled` or `queue` is not on the route.
      */
     modules?: (string | ModuleOptions)[];
     /**
@@ -1007,8 +1013,8 @@ declare module "dgate/test" {
     /** Declared consumers, with any field of the resource. */
     consumers?: { name: string; groups?: string[]; [field: string]: unknown }[];
     /**
-     * The `env` of all modules, including shipped plugins. Its secrets and collections must be in `secrets` and
-     * `collections`.
+     * The `env` of all modules, including shipped plugins. Its secrets, collections and queues must be in `secrets`
+     * and `collections`.
      */
     env?: EnvOptions;
     /** The path or paths of the route. Default "/**". */
@@ -1019,8 +1025,8 @@ declare module "dgate/test" {
     service?: Upstream | Upstream[] | ServiceOptions;
     /** Additional services by name, for `ctx.next(request, { service })`. */
     services?: Record<string, Upstream | Upstream[] | ServiceOptions>;
-    /** Collections: names, or resources with a `schema` or `ttl`. */
-    collections?: (string | { name: string; schema?: object; ttl?: Duration })[];
+    /** Collections: names, or resources with fields such as `schema` or `queue`. */
+    collections?: (string | CollectionOptions)[];
     /** Secrets by name. Modules without `permissions` can read all of them. */
     secrets?: Record<string, string>;
     /**
@@ -1076,11 +1082,42 @@ declare module "dgate/test" {
     limits?: Limits;
     isolation?: "shared" | "request" | "thread";
     on_error?: "fail" | "continue";
+    /** Cron expressions. The first one is the default for `runJob`. */
+    schedule?: string[];
+    overlap?: "allow" | "skip";
+    /** The queues whose messages the module receives during `settled`. They must be in `collections`. */
+    consumes?: ConsumedQueue[];
+  }
+
+  export interface ConsumedQueue {
+    queue: string;
+    max_batch_size?: number;
+    /** Has no effect in a test. */
+    max_batch_timeout?: Duration;
+    max_retries?: number;
+    retry_delay?: Duration;
+    /** Has no effect in a test, which runs one batch at a time. */
+    max_concurrency?: number;
+    dead_letter_queue?: string;
+  }
+
+  export interface CollectionOptions {
+    name: string;
+    schema?: object;
+    ttl?: Duration;
+    /** Makes the collection a queue. */
+    queue?: boolean;
+    max_messages?: number;
   }
 
   export type EnvOptions = Record<
     string,
-    string | { json: unknown } | { secret: string } | { hyperdrive: string } | { collection: string }
+    | string
+    | { json: unknown }
+    | { secret: string }
+    | { hyperdrive: string }
+    | { collection: string }
+    | { queue: string; delay?: Duration }
   >;
 
   /** A service, with any field of the resource. */
@@ -1100,15 +1137,25 @@ declare module "dgate/test" {
   export interface Gateway {
     /**
      * Sends a request and returns the response that a client would receive, including error responses. Paths are
-     * relative to `http://localhost`. Redirects are not followed.
+     * relative to `http://localhost`. Redirects are not followed. If the gateway accepts a request with
+     * `Upgrade: websocket`, the response has a `webSocket`, which closes when the test ends.
      */
     fetch(input: string | URL | Request, init?: FetchOptions): Promise<Response>;
     /**
-     * Opens a collection to read and write documents. With `project`, the name can be `NAMESPACE/NAME`. Otherwise it
-     * can be a KV binding from the wrangler file.
+     * Opens a collection to read and write documents, or to send messages. With `project`, the name can be
+     * `NAMESPACE/NAME`. Otherwise it can be a KV or queue binding from the wrangler file.
      */
     collection<T = unknown>(name: string): Collection<T>;
-    /** Waits for `requestComplete` hooks, and for the work that modules passed to `ctx.waitUntil`. */
+    /**
+     * Runs a module's `scheduled` handler once, and waits for its `waitUntil` work. Rejects with the name and message
+     * of the handler's exception.
+     * @param options `cron` defaults to the first entry of the module's `schedule`
+     */
+    runJob(module: string, options?: { cron?: string }): Promise<void>;
+    /**
+     * Delivers the messages of queues until none is due. Also waits for `requestComplete` hooks and for the work that
+     * modules passed to `ctx.waitUntil`, but not for open WebSockets or response streams.
+     */
     settled(): Promise<void>;
     /** Console output and exceptions of the modules, oldest first. */
     readonly logs: readonly LogEntry[];

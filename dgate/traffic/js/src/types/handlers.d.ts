@@ -6,15 +6,15 @@
  *     declare global { interface Env { REGION: string; LINKS: KVNamespace } }
  */
 interface Env {
-  // biome-ignore lint/suspicious/noExplicitAny: an undeclared value is a string or a KVNamespace
+  // biome-ignore lint/suspicious/noExplicitAny: an undeclared value is a string or a binding
   [name: string]: any;
 }
 
-/** The third argument of `fetch` and `scheduled`. */
+/** The third argument of `fetch`, `scheduled` and `queue`. */
 type ExecutionContext = import("dgate").Context;
 
 /** A default export in the style of Cloudflare Workers. Use it with `satisfies`. */
-interface ExportedHandler<E = Env> {
+interface ExportedHandler<E = Env, MessageBody = unknown> {
   /** Handles a request. If the module also exports a hook, its resource must set `api: workers`. */
   fetch?(request: Request, env: E, ctx: ExecutionContext): Response | Promise<Response>;
   /**
@@ -22,6 +22,8 @@ interface ExportedHandler<E = Env> {
    * Return "idle" to omit the run from the log.
    */
   scheduled?(event: ScheduledController, env: E, ctx: ExecutionContext): unknown;
+  /** Receives the messages of the queues in the module's `consumes`. `ctx` is the same as for `scheduled`. */
+  queue?(batch: MessageBatch<MessageBody>, env: E, ctx: ExecutionContext): unknown;
 }
 
 interface ScheduledController {
@@ -143,6 +145,7 @@ declare var ErrorEvent: {
 interface GlobalEvents {
   fetch: FetchEvent;
   scheduled: ScheduledEvent;
+  queue: QueueEvent;
   /** Dispatched for an unhandled promise rejection. Call `preventDefault()` to keep it out of the log. */
   unhandledrejection: PromiseRejectionEvent;
   /** Dispatched by `reportError`. */
