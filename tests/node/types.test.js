@@ -98,6 +98,41 @@ test("each hook has its own context, which any helper accepts", (t) => {
   assertPasses(root);
 });
 
+const QUEUES = `import { WorkerEntrypoint } from "cloudflare:workers";
+import { collection } from "dgate/state";
+
+type Job = { order: number };
+export default {
+  async fetch(_, env) {
+    const { metadata } = await env.JOBS.send({ order: 1 }, { contentType: "v8", delaySeconds: 5 });
+    // @ts-expect-error
+    await env.JOBS.send("text");
+    await collection<Job>("jobs").sendBatch(new Set([{ body: { order: 2 } }]));
+    await collection("orders").put("1", {}, { if_version: 0, send: [{ queue: "jobs", body: 1 }] });
+    // @ts-expect-error
+    await collection("orders").delete("1", { send: [{ body: 1 }] });
+    return Response.json(metadata.metrics.oldestMessageTimestamp?.getTime());
+  },
+  queue(batch) {
+    for (const message of batch.messages) message.retry({ delaySeconds: message.body.order * message.attempts });
+  },
+} satisfies ExportedHandler<{ JOBS: Queue<Job> }, Job>;
+
+export class Worker extends WorkerEntrypoint {
+  override async queue(batch: MessageBatch<Job>) {
+    batch.ackAll();
+  }
+}
+addEventListener("queue", (event) => event.waitUntil(Promise.resolve(event.messages[0].id)));
+`;
+
+test("a queue's producer and consumer have the type of its messages", (t) => {
+  const tests = readFileSync(join(import.meta.dirname, "../modules/gateway-jobs.test.ts"));
+  const { root, dgate } = project(t, { "app.ts": QUEUES, "jobs.test.ts": tests }, []);
+  assert.equal(dgate("module", "types", "--out", ".").status, 0);
+  assertPasses(root);
+});
+
 const WRANGLER = JSON.stringify({
   main: "app.ts",
   vars: { REGION: "eu", SIZE: { max: 3, tags: ["a"] }, "with-dash": true },

@@ -21,6 +21,7 @@ mod layers;
 mod lifecycle;
 mod module_commands;
 mod module_new;
+mod module_queues;
 mod next;
 mod own_tls;
 mod parity;

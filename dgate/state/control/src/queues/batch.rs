@@ -63,22 +63,10 @@ impl Batch {
         if messages.is_empty() {
             return Ok(Vec::new());
         }
-        let batch = QueueBatch {
-            queue: &queue.name,
-            metrics: crate::modules::queue_metrics(self.ledger.loaded_backlog(queue, now)),
-            messages: messages.iter().map(to_delivered).collect(),
-        };
+        let batch = to_input(&self.ledger, queue, &messages);
         let decisions = module.run_batch(&mut self.engine, &batch);
         let decisions = decisions.map_err(|error| error.to_string())?;
-        let attempts = messages
-            .into_iter()
-            .zip(decisions)
-            .map(|(message, decision)| Attempt {
-                outcome: outcome(settings, &message, decision),
-                id: message.id,
-                revision: message.revision,
-            });
-        let attempts: Vec<_> = attempts.collect();
+        let attempts = to_attempts(settings, messages, decisions);
         self.commit(&attempts);
         Ok(attempts)
     }
@@ -89,15 +77,9 @@ impl Batch {
         let Key {
             namespace, name, ..
         } = &self.consumer.queue;
-        let command = Command::Queue(Box::new(QueueCommand::Settle {
-            namespace: namespace.clone(),
-            queue: name.clone(),
-            attempts: attempts.to_vec(),
-        }));
         let mut is_first = true;
         loop {
-            let entry =
-                Entry::with_command(command.clone(), ChangeSet::default(), Options::default());
+            let entry = settling_entry(&self.consumer.queue, attempts);
             let Err(error) = write_documents(&self.ledger, entry) else {
                 break;
             };
@@ -119,6 +101,43 @@ impl Batch {
             }
         }
     }
+}
+
+/// Returns the consumer's view of a batch.
+pub(super) fn to_input<'a>(
+    ledger: &Ledger,
+    queue: &'a Key,
+    messages: &'a [Message],
+) -> QueueBatch<'a> {
+    QueueBatch {
+        queue: &queue.name,
+        metrics: crate::modules::queue_metrics(ledger.loaded_backlog(queue, clock::now())),
+        messages: messages.iter().map(to_delivered).collect(),
+    }
+}
+
+pub(super) fn to_attempts(
+    settings: &ConsumedQueue,
+    messages: Vec<Message>,
+    decisions: Vec<Decision>,
+) -> Vec<Attempt> {
+    let decided = messages.into_iter().zip(decisions);
+    let attempts = decided.map(|(message, decision)| Attempt {
+        outcome: outcome(settings, &message, decision),
+        id: message.id,
+        revision: message.revision,
+    });
+    attempts.collect()
+}
+
+/// Returns the entry that records the outcomes of a batch.
+pub(super) fn settling_entry(queue: &Key, attempts: &[Attempt]) -> Entry {
+    let command = Command::Queue(Box::new(QueueCommand::Settle {
+        namespace: queue.namespace.clone(),
+        queue: queue.name.clone(),
+        attempts: attempts.to_vec(),
+    }));
+    Entry::with_command(command, ChangeSet::default(), Options::default())
 }
 
 fn to_delivered(message: &Message) -> DeliveredMessage<'_> {

@@ -8,6 +8,8 @@
 mod batch;
 #[cfg(feature = "js")]
 mod dispatcher;
+#[cfg(feature = "js")]
+mod manual;
 
 use super::Control;
 use dgate_ledger::queues::Backlog;

@@ -105,7 +105,10 @@ fn start_request<'js>(
         Ok(())
     };
     let call = owner.clone();
+    let host_environment = call.module.services.host_environment.as_ref();
+    let token = host_environment.and_then(|environment| environment.store_request_token());
     let work = async move {
+        let _token = token;
         allowed.map_err(|message| StoreError::new("forbidden", message))?;
         let access = if request.is_for_producer() {
             CollectionAccess::resolve_queue(&call, &name)?

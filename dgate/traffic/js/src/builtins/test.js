@@ -26,10 +26,20 @@ function parseDocument({ id, data, version, revision }) {
   return document;
 }
 
+const producer = () => load("dgate:queues/producer");
+
+const messagesIn = (options) => (options?.send === undefined ? undefined : producer().encodeSendOption(options.send));
+
 class Documents {
+  #name;
   #request;
-  constructor(request) {
+  constructor(name, request) {
+    this.#name = name;
     this.#request = request;
+  }
+
+  get name() {
+    return this.#name;
   }
 
   async get(id, options) {
@@ -40,7 +50,7 @@ class Documents {
   async put(id, data, options) {
     const json = JSON.stringify(data);
     if (json === undefined) throw new TypeError("a value without a JSON form cannot be stored");
-    return parseDocument(await this.#request({ method: "put", id: String(id), json, options }));
+    return parseDocument(await this.#request({ method: "put", id: String(id), json, options, send: messagesIn(options) }));
   }
 
   async increment(id, options = {}) {
@@ -48,13 +58,39 @@ class Documents {
   }
 
   async delete(id, options) {
-    await this.#request({ method: "delete", id: String(id), options });
+    await this.#request({ method: "delete", id: String(id), options, send: messagesIn(options) });
   }
 
   async list(options) {
     const { items, next } = await this.#request({ method: "list", options });
     return { items: items.map(parseDocument), next };
   }
+
+  send(body, options) {
+    return this.#queue().send(body, options);
+  }
+
+  sendBatch(messages, options) {
+    return this.#queue().sendBatch(messages, options);
+  }
+
+  metrics() {
+    return this.#queue().metrics();
+  }
+
+  #queue() {
+    return producer().open(this.#name, 0, (_, request) => this.#request(request));
+  }
+}
+
+const ERROR_CLASSES = [EvalError, RangeError, ReferenceError, SyntaxError, TypeError, URIError];
+
+/** Recreates an exception that was thrown in a module's engine. */
+function toError({ name, message }) {
+  const ErrorClass = ERROR_CLASSES.find((known) => known.name === name) ?? Error;
+  const error = new ErrorClass(message);
+  if (name !== "" && name !== error.name) error.name = name;
+  return error;
 }
 
 class Gateway {
@@ -80,7 +116,17 @@ class Gateway {
   }
   collection(name) {
     const collection = String(name);
-    return new Documents((request) => native.testState(this.#id, collection, request));
+    return new Documents(collection, (request) => native.testState(this.#id, collection, request));
+  }
+  async runJob(module, options = {}) {
+    if (typeof module !== "string") throw new TypeError("runJob needs the name of a module");
+    if (!isObject(options)) throw new TypeError("runJob: the options must be an object, such as { cron }");
+    const { cron, ...others } = options;
+    const [unknown] = Object.keys(others);
+    if (unknown !== undefined) throw new TypeError(`runJob: unknown option \`${unknown}\`: expected cron`);
+    if (cron !== undefined && typeof cron !== "string") throw new TypeError("runJob: `cron` must be a string");
+    const exception = await native.testRunJob(this.#id, module, cron);
+    if (exception !== null) throw toError(exception);
   }
   settled() {
     return native.testSettled(this.#id);

@@ -73,6 +73,8 @@ pub(crate) struct Call {
     /// Number of background operations after the response: `waitUntil` and streams that are being
     /// sent.
     pub(crate) background: AtomicU32,
+    /// Whether the host environment was told that the hook has ended, although the call is open.
+    pub(crate) is_reported_idle: AtomicBool,
     /// Whether the hook has called `waitUntil`.
     pub(crate) has_wait_until: AtomicBool,
     /// Shared with the body of a gRPC response, which may outlive the call.
@@ -197,6 +199,7 @@ impl Call {
             deferred_charges: DeferredCharges::default(),
             oversized_upload: Mutex::default(),
             background: AtomicU32::new(0),
+            is_reported_idle: AtomicBool::new(false),
             has_wait_until: AtomicBool::new(false),
             grpc_trailers: OnceLock::new(),
             streams: Mutex::default(),

@@ -5,6 +5,7 @@ use super::custom_metrics::{CustomSeries, Measurement};
 use dgate_core::{BoxFuture, Exchange, Request, Response};
 use dgate_model::resource::NetPermission;
 use std::cell::Cell;
+use std::sync::Arc;
 use url::Url;
 
 /// Callbacks that observe or replace a module's logging, metrics and network access.
@@ -32,11 +33,23 @@ pub trait HostEnvironment: Send + Sync + 'static {
     /// Called after each change of `ctx.log`.
     fn log_fields_changed(&self, _: &Exchange) {}
 
-    /// Called when a hook starts. Work passed to `waitUntil` counts as part of the hook.
+    /// Called when a hook starts. Work passed to `waitUntil` counts as part of the hook, but an open
+    /// WebSocket or response stream does not. A hook starts again if these call `waitUntil` later.
     fn hook_started(&self) {}
 
     /// Called when a hook and all its work passed to `waitUntil` have ended.
     fn hook_ended(&self) {}
+
+    /// Whether `requestComplete` counts as started from the end of the response, although it then
+    /// waits for its task, and for the request's WebSocket to close.
+    fn counts_waiting_hooks(&self) -> bool {
+        true
+    }
+
+    /// Returns a token that is kept until a request to the document store has finished.
+    fn store_request_token(&self) -> Option<Arc<()>> {
+        None
+    }
 
     /// Whether to exclude the modules from the process's logs and metrics, because the process also
     /// serves live traffic.

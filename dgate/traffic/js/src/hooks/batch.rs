@@ -103,8 +103,19 @@ impl JsModule {
         engine: &mut BatchEngine,
         batch: &QueueBatch<'_>,
     ) -> Result<Vec<Decision>, CallError> {
-        let runtime = job_runtime()?;
-        let _context = runtime.enter();
+        let runtime = job_runtime()?.handle();
+        runtime.block_on(self.run_batch_async(engine, batch))
+    }
+
+    /// Like [`Self::run_batch`], but on the caller's runtime.
+    ///
+    /// # Errors
+    /// The handler could not be called.
+    pub async fn run_batch_async(
+        &self,
+        engine: &mut BatchEngine,
+        batch: &QueueBatch<'_>,
+    ) -> Result<Vec<Decision>, CallError> {
         let meta = &self.0.meta;
         let engine = engine
             .for_module(self)
@@ -117,10 +128,7 @@ impl JsModule {
             ExchangeRef::Strong(Exchange::new(Client::default())),
         );
         let started_at = std::time::Instant::now();
-        let result =
-            runtime
-                .handle()
-                .block_on(call_handler(engine, call.clone(), json, decisions.clone()));
+        let result = call_handler(engine, call.clone(), json, decisions.clone()).await;
         meta.metrics
             .record_run(Hook::Queue, result.is_ok(), started_at.elapsed());
         let default = match result {
@@ -131,10 +139,14 @@ impl JsModule {
                 Decision::Retry { error, delay: None }
             }
         };
-        let decisions = decisions
-            .iter()
-            .map(|decision| decision.get().unwrap_or(&default));
-        Ok(decisions.cloned().collect())
+        let decisions = decisions.iter().map(|decision| match decision.get() {
+            Some(Decision::Retry { error, delay }) => Decision::Retry {
+                error: meta.env.redact_for(&call.exchange(), error).into_owned(),
+                delay: *delay,
+            },
+            decided => decided.unwrap_or(&default).clone(),
+        });
+        Ok(decisions.collect())
     }
 }
 
@@ -202,12 +214,11 @@ fn recorder<'js>(ctx: &Ctx<'js>, decisions: Decisions) -> rquickjs::Result<Objec
     };
     let record_retry = record.clone();
     let ack = move |index: usize| record(index, Decision::Acknowledge);
-    let retry = move |ctx: Ctx<'js>, index: usize, seconds: Option<Value<'js>>| {
+    let retry = move |ctx: Ctx<'js>, index: usize, seconds: Option<Value<'js>>, error: String| {
         let delay = seconds
             .map(|seconds| read_delay(seconds.as_number()))
             .transpose();
         let delay = delay.map_err(|error| Exception::throw_type(&ctx, &error.message))?;
-        let error = "the handler called `retry`".to_owned();
         record_retry(index, Decision::Retry { error, delay });
         rquickjs::Result::Ok(())
     };

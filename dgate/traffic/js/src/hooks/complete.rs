@@ -6,6 +6,7 @@
 use super::JsModule;
 use super::arguments::{Arguments, ExtraArgument, incoming};
 use crate::engine::code::Hook;
+use crate::engine::host_environment::HostEnvironment;
 use crate::engine::services::Services;
 use dgate_core::hook::Completion;
 use dgate_core::{Exchange, HookSet};
@@ -33,6 +34,9 @@ impl JsModule {
     }
 
     pub(super) async fn complete(&self, ctx: &Exchange, head: &Parts, result: &Completion) {
+        // The hook may first have to wait for an engine.
+        let host_environment = self.0.meta.services.host_environment.clone();
+        let _hook = host_environment.map(StartedHook::new);
         let mut request = incoming(ctx, &head.method, &head.uri, head.headers.clone(), None);
         request.is_body_unavailable = result.bytes_in > 0;
         let arguments = Arguments {
@@ -45,28 +49,35 @@ impl JsModule {
     }
 }
 
-/// Counts a hook as background work before its task starts, so that shutdown and tests wait for it.
+/// Counts a hook as background work before its task starts, so that a shutdown waits for it.
 pub(super) struct CompletionGuard {
-    services: Arc<Services>,
     _task: Arc<()>,
+    _hook: Option<StartedHook>,
 }
 
 impl CompletionGuard {
     pub(super) fn new(services: Arc<Services>) -> Self {
-        if let Some(host_environment) = &services.host_environment {
-            host_environment.hook_started();
-        }
+        let host_environment = services.host_environment.clone();
+        let host_environment = host_environment.filter(|host| host.counts_waiting_hooks());
         Self {
             _task: services.background_tasks.clone(),
-            services,
+            _hook: host_environment.map(StartedHook::new),
         }
     }
 }
 
-impl Drop for CompletionGuard {
+/// Makes a host environment count a hook, until this is dropped.
+struct StartedHook(Arc<dyn HostEnvironment>);
+
+impl StartedHook {
+    fn new(host_environment: Arc<dyn HostEnvironment>) -> Self {
+        host_environment.hook_started();
+        Self(host_environment)
+    }
+}
+
+impl Drop for StartedHook {
     fn drop(&mut self) {
-        if let Some(host_environment) = &self.services.host_environment {
-            host_environment.hook_ended();
-        }
+        self.0.hook_ended();
     }
 }

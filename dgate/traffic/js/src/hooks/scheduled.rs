@@ -69,16 +69,20 @@ impl JsModule {
     /// # Errors
     /// The function threw, or exceeded a limit.
     pub fn run_scheduled(&self, cron: &str, time: i64) -> Result<(), CallError> {
-        let job_runtime = job_runtime()?;
+        let runtime = job_runtime()?.handle();
+        let result = runtime.block_on(self.run_scheduled_async(cron, time));
+        result.map_err(|failure| CallError::new(&self.0.meta, &failure))
+    }
+
+    /// Like [`Self::run_scheduled`], but on the caller's runtime.
+    pub(crate) async fn run_scheduled_async(&self, cron: &str, time: i64) -> Result<(), Failure> {
         let meta = &self.0.meta;
         let started_at = std::time::Instant::now();
         let call = Call::new(
             meta.clone(),
             ExchangeRef::Strong(Exchange::new(Client::default())),
         );
-        let result = job_runtime
-            .handle()
-            .block_on(self.scheduled(call.clone(), cron, time));
+        let result = self.scheduled(call.clone(), cron, time).await;
         meta.metrics
             .record_run(Hook::Scheduled, result.is_ok(), started_at.elapsed());
         match &result {
@@ -99,9 +103,13 @@ impl JsModule {
                 "scheduled run ended"
             );
         }
-        result
-            .map(drop)
-            .map_err(|failure| CallError::new(meta, &failure))
+        result.map(drop)
+    }
+
+    /// Describes why a run has failed.
+    #[cfg(feature = "testing")]
+    pub(crate) fn explain(&self, failure: &Failure) -> String {
+        self.0.meta.explain(failure)
     }
 
     async fn scheduled(&self, call: Arc<Call>, cron: &str, time: i64) -> Result<Activity, Failure> {

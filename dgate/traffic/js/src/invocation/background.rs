@@ -144,6 +144,7 @@ impl Invocation {
                         }
                         return Poll::Ready(end.map(|_| true));
                     }
+                    self.report_idleness();
                     if !has_released_bodies
                         && self.has_unwanted_bodies()
                         && (exchange.has_ended() || request_ended.as_mut().poll(cx).is_ready())
@@ -175,6 +176,22 @@ impl Invocation {
                 return Ok(());
             }
             Box::pin(self.enter_queued(entry)).await??;
+        }
+    }
+
+    /// Tells the host environment whether the hook still has work that will end by itself, unlike a
+    /// WebSocket or a stream.
+    fn report_idleness(&self) {
+        let Some(host_environment) = &self.call.module.services.host_environment else {
+            return;
+        };
+        let streams = self.call.open_streams();
+        let has_wait_until = self.call.background.load(Relaxed) as usize > streams;
+        let is_idle = !has_wait_until && (streams > 0 || !self.has_work_for_active_request());
+        match (self.call.is_reported_idle.swap(is_idle, Relaxed), is_idle) {
+            (false, true) => host_environment.hook_ended(),
+            (true, false) => host_environment.hook_started(),
+            _ => {}
         }
     }
 

@@ -426,7 +426,9 @@ fn first_entry(
 fn close(engine: &EngineInstance, call: &Call) {
     call.close();
     call.deferred_charges.settle(&engine.memory);
-    if let Some(host_environment) = &call.module.services.host_environment {
+    if let Some(host_environment) = &call.module.services.host_environment
+        && !call.is_reported_idle.swap(false, Relaxed)
+    {
         host_environment.hook_ended();
     }
 }

@@ -1,11 +1,12 @@
 //! The gateway behind `gateway()` in `dgate/test`. It is built on first use, with a mocked network
 //! and in-memory collections and secrets.
 
-use super::{FileContext, FixtureScope, GatewayPlan, KvBinding, Serve};
+use super::{CollectionBinding, FileContext, FixtureScope, GatewayPlan, Jobs, Serve};
 use crate::builtins::state_request::StateRequest;
 use crate::compile::Engine;
 use crate::engine::custom_metrics::{CustomSeries, Measurement};
 use crate::engine::env::{Binding, Env};
+use crate::engine::failure::Failure;
 use crate::engine::host_environment::{HostEnvironment, LogRecord, SocketRule};
 use crate::engine::memory_state::MemoryState;
 use crate::engine::module_info::{is_allowed, permission_for};
@@ -25,8 +26,15 @@ use std::collections::HashMap;
 use std::net::SocketAddr;
 use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
 use std::sync::{Arc, OnceLock, Weak};
-use std::time::Duration;
+use std::time::{Duration, UNIX_EPOCH};
 use url::Url;
+
+/// How often the other tasks run before a test's gateways count as idle. Each turn lets a message
+/// cross one connection.
+const TURNS_UNTIL_IDLE: usize = 64;
+
+/// How often to check for work that no event announces.
+const POLL_INTERVAL: Duration = Duration::from_millis(1);
 
 /// A lazily built test gateway, with its stores and recorded output.
 pub(super) struct Gateway {
@@ -34,10 +42,18 @@ pub(super) struct Gateway {
     namespace: String,
     options: Value,
     state: Arc<Collections>,
-    /// Takes the place of `state` for a project.
-    project_documents: OnceLock<Arc<dyn DocumentStore>>,
+    /// Held while consumers run, so that a second `settled` cannot deliver the same messages.
+    delivery: tokio::sync::Mutex<()>,
     pub(super) environment: Arc<TestEnvironment>,
-    built: OnceLock<Result<Serve, String>>,
+    built: OnceLock<Result<Loaded, String>>,
+}
+
+/// What a gateway has once it is built.
+#[derive(Clone)]
+pub(super) struct Loaded {
+    pub(super) serve: Serve,
+    jobs: Arc<dyn Jobs>,
+    documents: Arc<dyn DocumentStore>,
 }
 
 impl Gateway {
@@ -62,15 +78,14 @@ impl Gateway {
                 Arc::downgrade(file_context),
                 file_context.log.clone(),
             )),
-            project_documents: OnceLock::new(),
+            delivery: tokio::sync::Mutex::default(),
             built: OnceLock::new(),
             options,
         }
     }
 
-    /// Returns the gateway's request handler. The first call compiles the modules, which blocks
-    /// this thread for a few milliseconds.
-    pub(super) fn serve(&self, file_context: &FileContext) -> Result<Serve, String> {
+    /// The first call compiles the modules, which blocks this thread for a few milliseconds.
+    pub(super) fn load(&self, file_context: &FileContext) -> Result<Loaded, String> {
         let make = || {
             let secrets = MemorySecrets::default();
             for (name, value) in self.options["secrets"].as_object().into_iter().flatten() {
@@ -91,11 +106,12 @@ impl Gateway {
                     environment.may_connect(host, port)
                 }),
             })?;
-            if let Some(documents) = built.documents {
-                self.project_documents.get_or_init(|| documents);
-            }
             self.state.bindings.get_or_init(|| built.bindings);
-            Ok(built.serve)
+            Ok(Loaded {
+                serve: built.serve,
+                jobs: built.jobs,
+                documents: built.documents.unwrap_or_else(|| self.state.clone()),
+            })
         };
         self.built.get_or_init(make).clone()
     }
@@ -127,28 +143,80 @@ impl Gateway {
         json!({"metrics": metrics, "logFields": *self.environment.log_fields.lock()})
     }
 
-    /// Waits for hooks and their work in `waitUntil`.
-    pub(super) async fn settled(self: Arc<Self>) {
-        while self.environment.running_hooks.load(Relaxed) > 0 {
-            tokio::time::sleep(Duration::from_millis(1)).await;
+    /// Delivers the due messages and waits for hooks and their work in `waitUntil`, until neither is
+    /// left.
+    pub(super) async fn settled(self: &Arc<Self>, loaded: &Loaded) -> Result<(), String> {
+        loop {
+            wait_until_idle(std::slice::from_ref(self)).await;
+            let delivery = self.delivery.lock().await;
+            let mut has_delivered = false;
+            while loaded.jobs.deliver_due().await? {
+                has_delivered = true;
+                // An endless chain of messages must let the test's timeout fire.
+                tokio::task::yield_now().await;
+            }
+            drop(delivery);
+            if !has_delivered && self.environment.running_hooks.load(Relaxed) == 0 {
+                return Ok(());
+            }
+            tokio::time::sleep(POLL_INTERVAL).await;
         }
+    }
+
+    /// Runs a module's `scheduled` handler. Returns null, or the `{name, message}` of its exception.
+    pub(super) async fn run_job(
+        &self,
+        loaded: &Loaded,
+        module: &str,
+        cron: Option<String>,
+    ) -> Result<Value, String> {
+        let (namespace, name) = self.qualify(module);
+        let run = loaded.jobs.begin_run(namespace, name)?;
+        let _execution = run.execution;
+        let cron = cron.unwrap_or(run.cron);
+        let now = dgate_core::clock::now().duration_since(UNIX_EPOCH);
+        let time = now.unwrap_or_default().as_secs() as i64 * 1000;
+        Ok(match run.module.run_scheduled_async(&cron, time).await {
+            Ok(()) => Value::Null,
+            Err(Failure::Thrown(thrown)) => json!({"name": thrown.name, "message": thrown.message}),
+            Err(failure) => json!({"name": "Error", "message": run.module.explain(&failure)}),
+        })
     }
 
     /// Calls a method of a collection for the test code.
     pub(super) async fn document(
         &self,
+        loaded: &Loaded,
         collection: String,
-        request: StateRequest,
+        mut request: StateRequest,
     ) -> Result<Value, StateFailure> {
-        if let Some(documents) = self.project_documents.get() {
-            let unqualified = (self.namespace.as_str(), collection.as_str());
-            let (namespace, name) = collection.split_once('/').unwrap_or(unqualified);
-            return request.execute(&**documents, namespace, name).await;
+        let (namespace, name) = self.qualify(&collection);
+        for queue in request.queues_mut() {
+            let name = queue.strip_prefix(&format!("{namespace}/"));
+            *queue = self.state.resolve_name(name.unwrap_or(queue).to_owned());
         }
-        let collection = self.state.resolve_name(collection);
-        request
-            .execute(&*self.state, &self.namespace, &collection)
-            .await
+        let name = self.state.resolve_name(name.to_owned());
+        request.execute(&*loaded.documents, namespace, &name).await
+    }
+
+    /// Splits `NAMESPACE/NAME`. Without a namespace, the name is in the test's.
+    fn qualify<'a>(&'a self, name: &'a str) -> (&'a str, &'a str) {
+        name.split_once('/').unwrap_or((&self.namespace, name))
+    }
+}
+
+/// Waits until the gateways have done all that they can do without a timer. Everything runs on this
+/// thread and over loopback, except for the requests to a ledger.
+pub(super) async fn wait_until_idle(gateways: &[Arc<Gateway>]) {
+    let mut quiet_turns = 0;
+    while quiet_turns < TURNS_UNTIL_IDLE {
+        tokio::task::yield_now().await;
+        quiet_turns += 1;
+        let mut environments = gateways.iter().map(|gateway| &gateway.environment);
+        if environments.any(|environment| Arc::strong_count(&environment.store_requests) > 1) {
+            quiet_turns = 0;
+            tokio::time::sleep(POLL_INTERVAL).await;
+        }
     }
 }
 
@@ -159,6 +227,8 @@ pub(super) struct TestEnvironment {
     /// The log of the running test.
     log: Arc<Mutex<Vec<LogRecord>>>,
     running_hooks: AtomicUsize,
+    /// Each pending request to the document store holds a clone.
+    store_requests: Arc<()>,
     metrics: Mutex<HashMap<CustomSeries, SeriesTotals>>,
     /// The `ctx.log` fields from the most recent request that changed them.
     log_fields: Mutex<Map<String, Value>>,
@@ -181,6 +251,7 @@ impl TestEnvironment {
             gateway_log: Mutex::default(),
             log,
             running_hooks: AtomicUsize::new(0),
+            store_requests: Arc::default(),
             metrics: Mutex::default(),
             log_fields: Mutex::default(),
             rejection: Mutex::default(),
@@ -266,15 +337,24 @@ impl HostEnvironment for TestEnvironment {
     fn hook_ended(&self) {
         self.running_hooks.fetch_sub(1, Relaxed);
     }
+
+    fn counts_waiting_hooks(&self) -> bool {
+        false
+    }
+
+    fn store_request_token(&self) -> Option<Arc<()>> {
+        Some(self.store_requests.clone())
+    }
 }
 
-/// An in-memory store with the collections of the test.
+/// An in-memory store with the collections of the test. A gateway with a project or a queue uses its
+/// ledger instead.
 #[derive(Default)]
 pub(super) struct Collections {
     /// `None` for the test code itself, which has no gateway.
     settings_by_name: Option<HashMap<String, CollectionSettings>>,
     /// Set when the gateway is built.
-    bindings: OnceLock<Vec<KvBinding>>,
+    bindings: OnceLock<Vec<CollectionBinding>>,
     documents: MemoryState,
 }
 
@@ -325,7 +405,7 @@ impl Collections {
     /// `env`.
     pub(super) fn bound_in(env: &Env) -> Self {
         let bindings = env.values.iter().filter_map(|(name, value)| match value {
-            Binding::Collection(collection) => Some(KvBinding {
+            Binding::Collection(collection) => Some(CollectionBinding {
                 name: name.clone(),
                 collection: collection.clone(),
             }),
@@ -337,11 +417,11 @@ impl Collections {
         }
     }
 
-    fn bindings(&self) -> impl Iterator<Item = &KvBinding> {
+    fn bindings(&self) -> impl Iterator<Item = &CollectionBinding> {
         self.bindings.get().into_iter().flatten()
     }
 
-    /// Resolves a collection name, which tests may also give as the name of a KV binding.
+    /// Resolves a collection name, which tests may also give as the name of a binding.
     fn resolve_name(&self, name: String) -> String {
         if self.find(&name).is_ok() {
             return name;

@@ -9,6 +9,7 @@ mod gateway;
 mod mock_servers;
 mod natives;
 mod runner;
+mod upgrade;
 
 use crate::builtins::fake_clock;
 use crate::compile::{self, Engine, Fault};
@@ -23,6 +24,7 @@ use crate::engine::module_info::{Limits, ModuleInfo, Permissions};
 use crate::engine::services::Services;
 use crate::engine::source_maps::SourceMaps;
 use crate::engine::store::DocumentStore;
+use crate::hooks::JsModule;
 use crate::invocation::Invocation;
 use crate::invocation::instance::EngineInstance;
 use dgate_core::exchange::Client;
@@ -65,14 +67,36 @@ pub type Serve = Arc<dyn Fn(Request, IpAddr) -> BoxFuture<Response> + Send + Syn
 /// The gateway for a [`GatewayPlan`].
 pub struct BuiltGateway {
     pub serve: Serve,
-    /// The KV bindings from wrangler files. Tests can use their collections without declaring them.
-    pub bindings: Vec<KvBinding>,
+    pub jobs: Arc<dyn Jobs>,
+    /// The KV and queue bindings from wrangler files. Tests can use their collections without
+    /// declaring them.
+    pub bindings: Vec<CollectionBinding>,
     /// The gateway's own documents, if it does not use the plan's engine.
     pub documents: Option<Arc<dyn DocumentStore>>,
 }
 
+/// A gateway's scheduled jobs and consumers. They run only when the test asks, and on the test's
+/// runtime, whose clock follows the fake timers.
+pub trait Jobs: Send + Sync {
+    /// Begins a manual run of a module, or returns why the module cannot run.
+    fn begin_run(&self, namespace: &str, module: &str) -> Result<ManualRun, String>;
+
+    /// Delivers one batch from each queue that has a due message. Returns whether there was any.
+    /// The previous call's future must have ended.
+    fn deliver_due(&self) -> BoxFuture<Result<bool, String>>;
+}
+
+/// A run of a module's `scheduled` handler.
+pub struct ManualRun {
+    pub module: JsModule,
+    /// The first entry of the module's `schedule`, or an empty string.
+    pub cron: String,
+    /// Marks the module as running, until it is dropped.
+    pub execution: Box<dyn Send>,
+}
+
 /// Binds a name in `env` to a collection.
-pub struct KvBinding {
+pub struct CollectionBinding {
     pub name: String,
     pub collection: String,
 }

@@ -1,18 +1,21 @@
 //! The native functions for `builtins/test.js`.
 
-use super::gateway::Gateway;
+use super::gateway::{Gateway, Loaded, wait_until_idle};
 use super::runner::{self, file_context};
-use super::{FileContext, mock_servers};
+use super::{FileContext, mock_servers, upgrade};
 use crate::bridge::operation::FetchResponse;
 use crate::bridge::request::Request;
 use crate::builtins::fake_clock;
+use crate::builtins::socket::{Connecting, handshake};
 use crate::builtins::state_request::{StateRequest, to_outcome};
+use crate::engine::call::Call;
 use crate::engine::inspector::{self, Inspector};
 use crate::engine::operation::{OperationError, Outcome};
 use crate::engine::text::{JsonText, Text};
 use crate::engine::vm::vm;
 use dgate_core::exchange::ClientTls;
 use dgate_core::units;
+use futures_util::TryFutureExt;
 use http::{HeaderValue, header};
 use rquickjs::convert::List;
 use rquickjs::function::Func;
@@ -22,10 +25,6 @@ use std::net::IpAddr;
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
-
-/// How often the other tasks run before a test's gateways count as idle. Each turn lets a message
-/// cross one connection.
-const TURNS_UNTIL_IDLE: usize = 64;
 
 /// Installs the native functions on `native`.
 pub(super) fn install<'js>(ctx: &Ctx<'js>, native: &Object<'js>) -> Result<()> {
@@ -46,6 +45,7 @@ pub(super) fn install<'js>(ctx: &Ctx<'js>, native: &Object<'js>) -> Result<()> {
     native.set("testIdle", Func::from(idle))?;
     native.set("testFetch", Func::from(fetch))?;
     native.set("testState", Func::from(state))?;
+    native.set("testRunJob", Func::from(run_job))?;
     native.set("testLogs", Func::from(logs))?;
     native.set("testRecorded", Func::from(recorded))?;
     native.set("testSettled", Func::from(settled))
@@ -108,6 +108,45 @@ fn find_gateway(ctx: &Ctx<'_>, file_context: &FileContext, id: f64) -> Result<Ar
     })
 }
 
+/// Builds a gateway if necessary. That time does not count against the test's timeout.
+fn load(
+    gateway: &Gateway,
+    file_context: &FileContext,
+    call: &Call,
+) -> std::result::Result<Loaded, String> {
+    let start = std::time::Instant::now();
+    let loaded = gateway.load(file_context);
+    *file_context.loading_time.lock() += start.elapsed();
+    call.extend_wall_deadline(start.elapsed());
+    loaded
+}
+
+/// Starts an operation on a gateway. An error from `work` becomes a `TypeError`.
+fn start<'js, F>(
+    ctx: &Ctx<'js>,
+    id: f64,
+    method: &'static str,
+    work: impl FnOnce(Arc<Gateway>, Loaded) -> F + Send + 'static,
+) -> Result<Promise<'js>>
+where
+    F: Future<Output = std::result::Result<Outcome, String>> + Send + 'static,
+{
+    let vm = vm(ctx)?;
+    let file_context = file_context(ctx)?;
+    let gateway = find_gateway(ctx, &file_context, id)?;
+    let call = vm.call(ctx, method)?;
+    let test_call = call.clone();
+    let work = async move {
+        let loaded = load(&gateway, &file_context, &test_call)?;
+        work(gateway, loaded).await
+    };
+    Ok(vm.start(ctx, &call, work.unwrap_or_else(gateway_error))?.1)
+}
+
+fn gateway_error(reason: String) -> Outcome {
+    Outcome::Fail(OperationError::type_error(format!("gateway: {reason}")))
+}
+
 fn fetch<'js>(
     ctx: Ctx<'js>,
     id: f64,
@@ -145,24 +184,34 @@ fn fetch<'js>(
         let tls = ClientTls::new("TLSv1.3", url.domain().map(Into::into));
         http_request.extensions_mut().insert(tls);
     }
+    let mut connecting = None;
+    if let Some((_, protocol)) = &outgoing.upgrade
+        && handshake::is_websocket(protocol)
+    {
+        let socket = Connecting::new(&ctx, &call)?;
+        socket.set_headers(http_request.headers_mut());
+        connecting = Some(socket);
+    }
     let test_call = call.clone();
     let work = async move {
-        let start = std::time::Instant::now();
-        let loaded = gateway.serve(&file_context);
-        *file_context.loading_time.lock() += start.elapsed();
-        test_call.extend_wall_deadline(start.elapsed());
-        match loaded {
-            Ok(serve) => {
-                let response = serve(http_request, ip).await;
-                Outcome::Object(Box::new(FetchResponse {
-                    response,
-                    url: url.into(),
-                    redirected: false,
-                }))
-            }
-            Err(reason) => Outcome::Fail(OperationError::type_error(format!("gateway: {reason}"))),
-        }
+        let Loaded { serve, .. } = load(&gateway, &file_context, &test_call)?;
+        let (response, stream) = if connecting.is_some() {
+            let sent = upgrade::send(serve, http_request, ip).await;
+            sent.map_err(|error| format!("the WebSocket handshake failed: {error}"))?
+        } else {
+            (serve(http_request, ip).await, None)
+        };
+        let response = FetchResponse {
+            response,
+            url: url.into(),
+            redirected: false,
+        };
+        Ok(match connecting.zip(stream) {
+            Some((connecting, stream)) => connecting.finish_for_test(stream, test_call, response),
+            None => Outcome::Object(Box::new(response)),
+        })
     };
+    let work = work.unwrap_or_else(gateway_error);
     let (operation, promise) = vm.start_cancellable(&ctx, &call, work)?;
     Ok(List((operation as f64, promise)))
 }
@@ -173,18 +222,21 @@ fn state<'js>(
     Text(name): Text,
     request: Object<'js>,
 ) -> Result<Promise<'js>> {
-    let vm = vm(&ctx)?;
-    let file_context = file_context(&ctx)?;
-    let gateway = find_gateway(&ctx, &file_context, id)?;
-    let call = vm.call(&ctx, "gateway.collection")?;
     let request = StateRequest::parse(&request)?;
-    let work = async move {
-        if let Err(reason) = gateway.serve(&file_context) {
-            return Outcome::Fail(OperationError::type_error(format!("gateway: {reason}")));
-        }
-        to_outcome(gateway.document(name, request).await)
-    };
-    Ok(vm.start(&ctx, &call, work)?.1)
+    start(
+        &ctx,
+        id,
+        "gateway.collection",
+        |gateway, loaded| async move { Ok(to_outcome(gateway.document(&loaded, name, request).await)) },
+    )
+}
+
+fn run_job(ctx: Ctx<'_>, id: f64, Text(module): Text, cron: Option<Text>) -> Result<Promise<'_>> {
+    let cron = cron.map(|Text(cron)| cron);
+    start(&ctx, id, "gateway.runJob", |gateway, loaded| async move {
+        let exception = gateway.run_job(&loaded, &module, cron).await?;
+        Ok(Outcome::Json(exception.to_string().into()))
+    })
 }
 
 fn logs(ctx: Ctx<'_>, id: f64) -> Result<String> {
@@ -204,14 +256,10 @@ fn recorded(ctx: Ctx<'_>, id: f64) -> Result<String> {
 }
 
 fn settled(ctx: Ctx<'_>, id: f64) -> Result<Promise<'_>> {
-    let vm = vm(&ctx)?;
-    let gateway = find_gateway(&ctx, &*file_context(&ctx)?, id)?;
-    let call = vm.call(&ctx, "gateway.settled")?;
-    let work = async move {
-        gateway.settled().await;
-        Outcome::Undefined
-    };
-    Ok(vm.start(&ctx, &call, work)?.1)
+    start(&ctx, id, "gateway.settled", |gateway, loaded| async move {
+        gateway.settled(&loaded).await?;
+        Ok(Outcome::Undefined)
+    })
 }
 
 /// Returns the total time that the file's gateways spent loading modules, in milliseconds.
@@ -249,20 +297,18 @@ fn skip_time(ctx: Ctx<'_>, milliseconds: f64) -> Result<()> {
     Ok(())
 }
 
-/// Resolves when pending promise jobs have run, and the gateways have done all that they can do
-/// without a timer. Everything runs on this thread and over loopback, so no real time has to pass.
+/// Resolves when pending promise jobs have run, and the gateways are idle.
 fn idle(ctx: Ctx<'_>) -> Result<Promise<'_>> {
     let vm = vm(&ctx)?;
     let call = vm.call(&ctx, "advancing the timers")?;
     // A gateway that has not started yet may be about to.
-    let turns = if file_context(&ctx)?.fixtures.lock().gateways.is_empty() {
-        1
-    } else {
-        TURNS_UNTIL_IDLE
-    };
+    let file_context = file_context(&ctx)?;
+    let gateways = Vec::from_iter(file_context.fixtures.lock().gateways.values().cloned());
     let work = async move {
-        for _ in 0..turns {
+        if gateways.is_empty() {
             tokio::task::yield_now().await;
+        } else {
+            wait_until_idle(&gateways).await;
         }
         Outcome::Undefined
     };

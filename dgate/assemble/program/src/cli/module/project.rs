@@ -4,10 +4,11 @@
 //! The resources are the same as in `dgate dev`. The wrangler file's `main` entry point runs as the
 //! complete Worker, and any other module in the project inherits the Worker's `env`.
 
+use super::sources::uses_queues;
 use crate::cli::project::config_file;
 use dgate_cli::bundler;
 use dgate_cli::wrangler::{self, LocalProjects};
-use dgate_js::testing::KvBinding;
+use dgate_js::testing::CollectionBinding;
 use dgate_model::config::Problem;
 use dgate_model::resource::{Env, EnvValue};
 use parking_lot::Mutex;
@@ -17,7 +18,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 /// The fields that the `main` module inherits from the Worker, in addition to `env` and the source.
-const WORKER_FIELDS: [&str; 3] = ["api", "assets", "limits"];
+const WORKER_FIELDS: [&str; 5] = ["api", "assets", "consumes", "limits", "schedule"];
 
 /// A value of `--env`.
 #[derive(Clone)]
@@ -200,6 +201,10 @@ impl Project {
         self.worker()["source"].as_str().filter(|_| self.is_main)
     }
 
+    pub(super) fn has_queues(&self) -> bool {
+        uses_queues(&self.resources)
+    }
+
     /// Merges the project's resources into a bundle in which the module is called `name`. Existing
     /// resources and fields take precedence.
     pub(super) fn add_to(&self, bundle: &mut Value, name: &str) {
@@ -282,16 +287,16 @@ impl Project {
         secrets.find(|secret| secret["name"] == name)?["data"].as_str()
     }
 
-    /// Returns the Worker's KV bindings, followed by the bindings of the Workers it calls.
-    pub(super) fn kv_bindings(&self) -> Vec<KvBinding> {
+    /// Returns the Worker's KV and queue bindings, followed by the bindings of the Workers it calls.
+    pub(super) fn collection_bindings(&self) -> Vec<CollectionBinding> {
         let modules = self.resources["modules"].as_array().into_iter().flatten();
         let mut bindings = Vec::new();
         for (name, binding) in modules
             .filter_map(|module| module["env"].as_object())
             .flatten()
         {
-            if let Some(collection) = binding["collection"].as_str() {
-                bindings.push(KvBinding {
+            if let Some(collection) = binding["collection"].as_str().or(binding["queue"].as_str()) {
+                bindings.push(CollectionBinding {
                     name: name.clone(),
                     collection: collection.to_owned(),
                 });

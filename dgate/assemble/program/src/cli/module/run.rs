@@ -6,7 +6,7 @@ use super::ignore_broken_pipe;
 use super::project::{self, Projects};
 use super::secrets::{self, Secrets};
 use super::show::{SourceFiles, report};
-use super::sources::{apply, build_with_bundle};
+use super::sources::{apply, build_with_bundle, uses_queues};
 use crate::cli::print_error;
 use crate::start::{Builder, Isolation, demo};
 use bytes::Bytes;
@@ -186,6 +186,7 @@ impl Run {
             wait_for_completion_hook(&gateway, key).await;
             body_error
         };
+        report_messages(&gateway).await?;
         let failures = std::mem::take(&mut *printer.failed.lock());
         match failures.into_iter().next().or(run_error) {
             Some(cause) => Err(cause),
@@ -215,9 +216,17 @@ impl Run {
                 format!("http://{address}")
             }
         };
+        let Declaration { key, files, .. } = declaration;
+        let mut bundle = declaration.bundle(Overrides {
+            upstream: &upstream,
+            env: self.project.variables(),
+            secrets: secrets.clone(),
+            permit_net: &self.permit_net,
+        });
         let mut builder = Builder::default();
-        if declaration.origin == Origin::Bundle {
-            // The gateway's own stores contain the declared secrets and documents.
+        builder.is_temporary = true;
+        if declaration.origin == Origin::Bundle || uses_queues(&bundle) {
+            // The gateway's own stores contain the declared secrets, documents and queues.
             builder.isolation = Some(Isolation {
                 environment: printer,
                 filter: Arc::new(|_: &str, _: u16| true),
@@ -231,13 +240,6 @@ impl Run {
             let engine = Engine::with_host_environment(printer, None, Some(Arc::new(store)));
             builder = builder.engine(engine);
         }
-        let Declaration { key, files, .. } = declaration;
-        let mut bundle = declaration.bundle(Overrides {
-            upstream: &upstream,
-            env: self.project.variables(),
-            secrets,
-            permit_net: &self.permit_net,
-        });
         if let Some(consumer) = self.consumer.take() {
             builder = builder.layer(HookLayer::new(consumer));
         }
@@ -291,9 +293,40 @@ impl Run {
 async fn wait_for_completion_hook(gateway: &Gateway, key: &Key) {
     let module = gateway.control().snapshot().load().module(key);
     let has_hook = module.is_some_and(|module| module.exports_request_complete());
-    while has_hook && gateway.control().has_background_work() {
+    if has_hook {
+        wait_for_background_work(gateway).await;
+    }
+}
+
+async fn wait_for_background_work(gateway: &Gateway) {
+    while gateway.control().has_background_work() {
         tokio::time::sleep(std::time::Duration::from_millis(5)).await;
     }
+}
+
+/// Tells how many messages the queues contain, because the command delivers none.
+async fn report_messages(gateway: &Gateway) -> Result<(), String> {
+    let queues = || {
+        let statuses = gateway.control().queue_statuses(|_| true);
+        statuses.map_err(|error| error.to_string())
+    };
+    if queues()?.is_empty() {
+        return Ok(());
+    }
+    // Modules often send in `waitUntil`.
+    wait_for_background_work(gateway).await;
+    for queue in queues()? {
+        let count = queue.backlog.ready + queue.backlog.delayed;
+        let noun = if count == 1 { "message" } else { "messages" };
+        if count > 0 {
+            eprintln!(
+                "dgate: queue `{}`: {count} {noun} discarded, because this command runs no consumers\n\
+                 hint: `dgate module test` and `dgate dev` deliver messages",
+                queue.key.name
+            );
+        }
+    }
+    Ok(())
 }
 
 async fn run_scheduled(gateway: &Gateway, key: &Key, cron: String) -> Result<(), String> {

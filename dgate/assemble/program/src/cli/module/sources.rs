@@ -6,7 +6,7 @@ use crate::cli::project::module_resources;
 use crate::start::Builder;
 use dgate_cli::bundler::{ModuleFilesError, bundle_module, module_with_imports, relocate};
 use dgate_gateway::{DeclaredBundle, Gateway, apply_bundle};
-use dgate_js::testing::KvBinding;
+use dgate_js::testing::CollectionBinding;
 use dgate_js::{LoadError, ModuleFile, file_name_problem, sibling_file, siblings};
 use dgate_model::StartError;
 use dgate_model::config::{Files, Node};
@@ -82,13 +82,18 @@ impl Sources {
         self.projects.get(name).map(Arc::as_ref)
     }
 
+    /// Whether a module belongs to a Worker project with a queue.
+    pub(super) fn has_queues(&self) -> bool {
+        self.projects.values().any(|project| project.has_queues())
+    }
+
     /// Merges the projects' resources into a bundle that already contains the modules. Returns the
-    /// projects' KV bindings.
-    pub(super) fn add_projects_to(&self, bundle: &mut Value) -> Vec<KvBinding> {
+    /// projects' KV and queue bindings.
+    pub(super) fn add_projects_to(&self, bundle: &mut Value) -> Vec<CollectionBinding> {
         let mut bindings = Vec::new();
         for (name, project) in &self.projects {
             project.add_to(bundle, name);
-            bindings.extend(project.kv_bindings());
+            bindings.extend(project.collection_bindings());
         }
         bindings
     }
@@ -155,6 +160,16 @@ impl Sources {
             .map(|(path, resource)| (path.as_ref(), resource));
         module_resources(entries, extra_fields)
     }
+}
+
+/// Whether a bundle declares a queue, or has a module that needs one.
+pub(super) fn uses_queues(bundle: &Value) -> bool {
+    let items = |list: &str| bundle[list].as_array().into_iter().flatten();
+    let needs_queue = |module: &Value| {
+        let mut env = module["env"].as_object().into_iter().flatten();
+        module["consumes"].get(0).is_some() || env.any(|(_, value)| value.get("queue").is_some())
+    };
+    items("collections").any(|item| item["queue"] == true) || items("modules").any(needs_queue)
 }
 
 /// Builds a gateway from an in-memory bundle.

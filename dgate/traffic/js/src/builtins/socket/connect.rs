@@ -22,6 +22,7 @@ use http::header::{
 };
 use rquickjs::{Ctx, Exception, Result, Value};
 use std::sync::Arc;
+use std::time::Duration;
 use tungstenite::protocol::Role;
 
 /// An outgoing WebSocket handshake in progress.
@@ -96,7 +97,7 @@ impl Connecting {
         Some((Box::new(stream), prefetched.into()))
     }
 
-    fn set_headers(&self, headers: &mut HeaderMap) {
+    pub(crate) fn set_headers(&self, headers: &mut HeaderMap) {
         framing::upgrade(headers, handshake::PROTOCOL);
         set_header(headers, SEC_WEBSOCKET_KEY, self.key.clone());
         set_header(headers, SEC_WEBSOCKET_VERSION, handshake::VERSION);
@@ -105,11 +106,41 @@ impl Connecting {
 
     /// Validates a 101 response and spawns the connection task.
     pub(crate) fn finish(mut self, call: Arc<Call>, fetch_response: FetchResponse) -> Outcome {
+        let stream = self.take_stream();
+        let idle_timeout = call.module.limits.socket_idle_timeout();
+        self.finish_on(stream, idle_timeout, call, fetch_response)
+    }
+
+    /// Like [`Self::finish`], for a test's connection to its gateway. It has no idle timeout, because
+    /// the test can advance the clock by any amount.
+    #[cfg(feature = "testing")]
+    pub(crate) fn finish_for_test(
+        self,
+        stream: tokio::io::DuplexStream,
+        call: Arc<Call>,
+        fetch_response: FetchResponse,
+    ) -> Outcome {
+        let stream: Box<dyn Io> = Box::new(stream);
+        self.finish_on(
+            Some((stream, Vec::new())),
+            Duration::MAX,
+            call,
+            fetch_response,
+        )
+    }
+
+    fn finish_on(
+        self,
+        stream: Option<(Box<dyn Io>, Vec<u8>)>,
+        idle_timeout: Duration,
+        call: Arc<Call>,
+        fetch_response: FetchResponse,
+    ) -> Outcome {
         let headers = fetch_response.response.headers();
         let is_valid = headers.get(UPGRADE).is_some_and(handshake::is_websocket)
             && headers.get(SEC_WEBSOCKET_ACCEPT) == Some(&handshake::accept(&self.key))
             && !headers.contains_key(SEC_WEBSOCKET_EXTENSIONS);
-        let Some((io, prefetched)) = self.take_stream().filter(|_| is_valid) else {
+        let Some((io, prefetched)) = stream.filter(|_| is_valid) else {
             return Outcome::Fail(OperationError::type_error(
                 "fetch: the response to the WebSocket handshake has a wrong `Upgrade`, `Sec-WebSocket-Accept` or \
                  `Sec-WebSocket-Extensions` header",
@@ -117,7 +148,7 @@ impl Connecting {
         };
         let end = LinkEnd::new(&call.module);
         let transport = Transport::new(io, &prefetched, Role::Client, &call.module);
-        let close_guard = attach(transport, end, call, self.permit);
+        let close_guard = attach(transport, end, call, self.permit, idle_timeout);
         Outcome::Object(Box::new(Connected {
             fetch_response,
             close_guard,

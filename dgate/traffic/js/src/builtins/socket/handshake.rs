@@ -11,7 +11,7 @@ pub(super) const VERSION: HeaderValue = HeaderValue::from_static("13");
 const GUID: &[u8] = b"258EAFA5-E914-47DA-95CA-C5AB0DC85B11";
 
 /// Returns whether an `Upgrade` header value requests a WebSocket.
-pub(super) fn is_websocket(protocol: &HeaderValue) -> bool {
+pub(crate) fn is_websocket(protocol: &HeaderValue) -> bool {
     protocol.as_bytes().eq_ignore_ascii_case(b"websocket")
 }
 

@@ -25,7 +25,7 @@ mod takeover;
 mod transport;
 
 use super::builtin::Builtin;
-pub(super) use connect::Connecting;
+pub(crate) use connect::Connecting;
 pub(crate) use serve::serve;
 
 pub(super) const MODULES: &[Builtin] = &[

@@ -11,6 +11,7 @@ use crate::engine::websockets::SocketReservation;
 use rquickjs::{Ctx, Exception, Result};
 use std::future::{pending, poll_fn};
 use std::sync::Arc;
+use std::time::Duration;
 
 /// Counts a connection to a server towards the module's limit.
 pub(super) fn reserve_connection(ctx: &Ctx<'_>, call: &Call) -> Result<SocketReservation> {
@@ -32,10 +33,10 @@ pub(super) fn attach(
     end: LinkEnd,
     call: Arc<Call>,
     permit: SocketReservation,
+    idle_timeout: Duration,
 ) -> CloseOnDrop {
     end.claim_for_network();
     let connection = Connection::new(transport, end.clone(), call.socket_pings());
-    let idle_timeout = call.module.limits.socket_idle_timeout();
     tokio::spawn(async move {
         connection.run(idle_timeout, pending()).await;
         drop(permit);

@@ -35,6 +35,8 @@ pub(super) fn take_over(
     };
     let transport =
         Transport::new(Box::new(pipe), &[], Role::Client, &call.module).with_inflater(inflater);
-    close_with_call(ctx, attach(transport, end.peer(), call.clone(), permit))?;
+    let idle_timeout = call.module.limits.socket_idle_timeout();
+    let close_guard = attach(transport, end.peer(), call.clone(), permit, idle_timeout);
+    close_with_call(ctx, close_guard)?;
     Ok(true)
 }

@@ -1,21 +1,24 @@
 //! Builds the gateway that a test requests with `gateway()` in `dgate module test`. The resources
 //! declared by the test go through normal validation and compilation.
 
+use super::jobs::GatewayJobs;
 use crate::cli::module::consumer::Consumer;
 use crate::cli::module::project::Projects;
 use crate::cli::module::show::report;
-use crate::cli::module::sources::{Sources, build_with_bundle};
+use crate::cli::module::sources::{Sources, apply, build_with_bundle, uses_queues};
 use crate::cli::project::{DeclaredSource, declared_source};
-use crate::start::Builder;
+use crate::start::{Builder, Isolation};
 use async_trait::async_trait;
+use dgate_control::ModuleStores;
 use dgate_core::exchange::Identity;
 use dgate_core::hook::{Flow, HookSet, Hooks};
 use dgate_core::{Exchange, HookLayer, Request};
 use dgate_gateway::Gateway;
 use dgate_js::testing::{BuiltGateway, GatewayPlan, Serve};
-use dgate_js::{Inspector, ModuleFile};
+use dgate_js::{DocumentStore, Inspector, ModuleFile};
 use dgate_model::config::{Config, Loaded, Node, PluginUse};
 use dgate_model::input::source_map::InlineMap;
+use dgate_model::resource::{Key, Kind};
 use dgate_model::{resource, shipped};
 use parking_lot::Mutex;
 use serde::Deserialize;
@@ -242,8 +245,10 @@ pub(super) fn build_gateway(
         services.push(service("service", spec));
         route.insert("service".to_owned(), "service".into());
     }
-    // The test uses its own stores, but every resource that `env` references must still be
-    // declared.
+    // A write commits together with its messages, so a gateway with a queue keeps everything in its
+    // ledger. Any other uses the test's stores, and declares only the resources that it references.
+    let uses_ledger = sources.has_queues()
+        || uses_queues(&json!({"collections": options.collections, "modules": modules}));
     let in_env = |kind: &str, name: &str| {
         let envs = modules
             .iter()
@@ -254,16 +259,22 @@ pub(super) fn build_gateway(
     let plugin_owners = json!([services, route]).to_string();
     let in_plugins = |name: &str| plugin_owners.contains(&format!("${{secret:{name}}}"));
     let secrets = options.secrets.iter().filter(|(name, _)| {
-        in_env("secret", name) || in_env("hyperdrive", name) || in_plugins(name)
+        uses_ledger || in_env("secret", name) || in_env("hyperdrive", name) || in_plugins(name)
     });
     let secrets = secrets.map(|(name, data)| json!({"name": name, "data": data}));
     let collections = options.collections.as_array().into_iter().flatten();
-    let collections = collections.filter_map(|entry| entry.as_str().or(entry["name"].as_str()));
-    let collections = collections.filter(|name| in_env("collection", name));
+    let collections = collections.filter_map(|entry| {
+        if uses_ledger && entry.is_object() {
+            return Some(entry.clone());
+        }
+        let name = entry.as_str().or(entry["name"].as_str())?;
+        (uses_ledger || in_env("collection", name)).then(|| json!({"name": name}))
+    });
+    let namespace = options.namespace.as_deref().unwrap_or("default");
     let mut bundle = json!({
         "secrets": Vec::from_iter(secrets),
-        "collections": Vec::from_iter(collections.map(|name| json!({"name": name}))),
-        "namespaces": [{"name": options.namespace.as_deref().unwrap_or("default")}],
+        "collections": Vec::from_iter(collections),
+        "namespaces": [{"name": namespace}],
         "consumers": options.consumers,
         "modules": modules,
         "services": services,
@@ -290,17 +301,60 @@ pub(super) fn build_gateway(
     if let Some(error) = shipped::expand_entries(&mut bundle).first() {
         return Err(error.detail.clone());
     }
-    let bundle = bundle.to_json();
-    let mut builder = builder.engine(plan.engine).config(Config::default());
+    let mut bundle = bundle.to_json();
+    let mut builder = builder.config(Config::default());
+    if uses_ledger {
+        builder.isolation = Some(Isolation {
+            environment: plan.environment,
+            filter: Arc::new(|_: &str, _: u16| true),
+        });
+    } else {
+        builder = builder.engine(plan.engine);
+    }
     if let Some(consumer) = options.consumer {
         builder = builder.layer(HookLayer::new(FixedIdentity(consumer.into())));
     }
+    // The route comes second, because the exports are known only after the modules have loaded.
+    let route = bundle["routes"][0].take();
+    bundle["routes"] = json!([]);
     let gateway = build_with_bundle(builder, &bundle, &files).map_err(|e| report(&e))?;
+    if let Some(route) = without_jobs(route, &gateway, namespace) {
+        bundle["routes"] = json!([route]);
+        apply(&gateway, &bundle, &files).map_err(|e| report(&e))?;
+    }
+    let ledger = gateway.control().ledger();
+    let documents =
+        uses_ledger.then(|| Arc::new(ModuleStores::new(ledger.clone())) as Arc<dyn DocumentStore>);
     Ok(BuiltGateway {
+        jobs: Arc::new(GatewayJobs::new(gateway.clone())),
         serve: serve(gateway),
         bindings,
-        documents: None,
+        documents,
     })
+}
+
+/// Removes the modules from a route that only run on a schedule or consume a queue. Returns `None`
+/// if the route has nothing else.
+fn without_jobs(mut route: Value, gateway: &Gateway, namespace: &str) -> Option<Value> {
+    let snapshot = gateway.control().snapshot().load();
+    let is_only_job = |name: &Value| {
+        let key = Key::new(Kind::Module, namespace, name.as_str().unwrap_or_default());
+        snapshot.module(&key).is_some_and(|module| {
+            module.is_job()
+                && module.points() == HookSet::NONE
+                && !module.exports_request_complete()
+        })
+    };
+    let is_configured = route.get("service").is_some() || route.get("plugins").is_some();
+    if let Some(names) = route["modules"].as_array_mut()
+        && !names.is_empty()
+    {
+        names.retain(|name| !is_only_job(name));
+        if names.is_empty() && !is_configured {
+            return None;
+        }
+    }
+    Some(route)
 }
 
 /// Returns the function that passes a test's requests to a gateway.

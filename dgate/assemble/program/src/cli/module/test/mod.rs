@@ -4,6 +4,7 @@ mod changes;
 mod discovery;
 mod file;
 mod gateway;
+mod jobs;
 mod junit;
 mod project_gateway;
 mod results;

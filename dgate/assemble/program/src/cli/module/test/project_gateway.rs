@@ -1,8 +1,9 @@
 //! Builds the gateway for `gateway({ project })`: a folder's resources and settings, loaded as by
 //! `dgate dev`, with the test's mocks in place of the services. Unlike the single route of
-//! `gateway.rs`, it has real collections, secrets and quotas.
+//! `gateway.rs`, it always has real collections, secrets and quotas.
 
 use super::gateway::{LoadedModules, serve};
+use super::jobs::GatewayJobs;
 use crate::cli::module::project::Projects;
 use crate::cli::module::show::report;
 use crate::cli::project::{self, Layout, Project};
@@ -113,6 +114,7 @@ pub(super) fn build_project_gateway(
     let built = builder.loaded(loaded).build_now();
     let gateway = built.map_err(|error| report(&version.locate(error)))?;
     let documents = ModuleStores::new(gateway.control().ledger().clone());
+    let jobs = Arc::new(GatewayJobs::new(gateway.clone()));
     let handle = serve(gateway);
     Ok(BuiltGateway {
         serve: Arc::new(move |mut request: Request, ip| {
@@ -120,6 +122,7 @@ pub(super) fn build_project_gateway(
             request.extensions_mut().insert(port);
             handle(request, ip)
         }),
+        jobs,
         bindings: Vec::new(),
         documents: Some(Arc::new(documents)),
     })
