@@ -35,14 +35,24 @@ async function deploy(t, gateway, target) {
   return dgate;
 }
 
-/** A single gateway whose job runs only on request. */
-async function relay(t, target, env = {}) {
+const QUEUE = "--collection hooks-queue";
+
+/** A single gateway that delivers only during `run`, which ends when no event is due. */
+async function relay(t, target, env = {}, settings = {}) {
   const gateway = await configured({ proxy: { workers: 1 } });
   t.after(gateway.close);
   const dgate = await deploy(t, gateway, target);
-  await gateway.api("PATCH", "module/default/hooks", { schedule: null, overlap: null, env });
-  return { gateway, dgate, run: () => gateway.api("POST", "module/default/hooks/run") };
+  const [declared] = (await gateway.api("GET", "module/default/hooks")).consumes;
+  await gateway.api("PATCH", "module/default/hooks", { consumes: [], env });
+  async function run() {
+    await gateway.api("PATCH", "module/default/hooks", { consumes: [{ ...declared, ...settings }] });
+    await until("the attempts", async () => (await backlog(gateway)).ready === 0);
+    await gateway.api("PATCH", "module/default/hooks", { consumes: [] });
+  }
+  return { gateway, dgate, run };
 }
+
+const backlog = async (gateway) => (await gateway.api("GET", "collection/default/hooks-queue")).backlog;
 
 // Parsing and serializing this JSON would change its bytes.
 const payload = (id) => `{ "id": "${id}",\r\n "amount": 1.0, "name": "Zoë \\u00e9 🍵" }`;
@@ -113,8 +123,8 @@ test("each provider's events are verified, survive a restart, and arrive with th
     assert.equal(await post(gateway, id, await signer(id)), 200);
   }
   await gateway.restart();
-  await Promise.all([run(), run()]);
-  assert.equal(service.requests.length, 4, "overlapping runs deliver each event once");
+  await run();
+  assert.equal(service.requests.length, 4);
   for (const { url, headers, body } of service.requests) {
     const id = String(headers["x-relay-event-id"]);
     assert.deepEqual([url, body.toString(), headers.cookie], ["/hooks?shop=1", payload(id), undefined]);
@@ -152,9 +162,9 @@ for (const provider of ["github", "stripe", "standard"]) {
     await run();
     await gateway.api("PATCH", "module/default/hooks", { env: { SECRET: OTHER_SECRET } });
     status = 200;
-    await dgate("put document hooks-replay/a data=now");
+    await dgate(`patch documents ${QUEUE} --state delayed delivery:=null`);
     await run();
-    await verifiers[provider](service.requests[1], OTHER_SECRET);
+    await verifiers[provider](service.requests.at(-1), OTHER_SECRET);
   });
 }
 
@@ -196,23 +206,19 @@ test("a route's own secret and service still apply to its events", async (t) => 
   await verifiers.github(billing.requests[0], OTHER_SECRET);
 });
 
-test("an operator retries waiting events now, and each keeps one scheduled attempt", async (t) => {
+test("an operator retries waiting events now, and each keeps its attempts", async (t) => {
   const service = await recordingService(t, () => 503);
   const { gateway, dgate, run } = await relay(t, service.url);
-  const inAnHour = Date.now() + 3_600_000;
-  for (let n = 10; n < 50; n++) {
-    const data = { id: `e${n}`, service: "hooks", url: "http://localhost/", headers: [], base64: "", attempts: 20 };
-    data.receivedAt = Date.now();
-    await gateway.api("PUT", `document/default/hooks-queue/${inAnHour}-${n}`, { data });
+  const delivery = { due: new Date(Date.now() + 3_600_000).toISOString(), attempts: 20 };
+  for (const id of ["a", "b"]) {
+    const data = { id, service: "hooks", url: "http://localhost/", headers: [], base64: "", receivedAt: Date.now() };
+    await gateway.api("PUT", `document/default/hooks-queue/${id}`, { data, delivery });
   }
-  for (const id of ["e49", "e4"]) await dgate(`put document hooks-replay/${id} data=now`);
+  await dgate(`patch documents ${QUEUE} --state delayed delivery.due:=null`);
   await run();
-  assert.deepEqual(deliveredIds(service), ["e49"]);
-  await dgate("put document hooks-replay/all data=now");
-  await until("every retry", () => run().then(() => service.requests.length >= 41));
-  const attempts = (await documents(gateway, "hooks-queue")).map(({ data }) => data.attempts);
-  assert.deepEqual(attempts.sort(), [...Array(39).fill(21), 22]);
-  assert.deepEqual(await documents(gateway, "hooks-replay"), []);
+  assert.deepEqual(deliveredIds(service).sort(), ["a", "b"]);
+  const attempts = (await documents(gateway, "hooks-queue")).map(({ delivery }) => delivery.attempts);
+  assert.deepEqual(attempts, [21, 21]);
 });
 
 test("Retry-After postpones the next attempt, by an hour at most", async (t) => {
@@ -227,14 +233,14 @@ test("Retry-After postpones the next attempt, by an hour at most", async (t) => 
   await run();
   const after = Date.now();
   const queue = await documents(gateway, "hooks-queue");
-  const due = Object.fromEntries(queue.map(({ id, data }) => [data.id, Number.parseInt(id, 10)]));
+  const due = Object.fromEntries(queue.map(({ data, delivery }) => [data.id, Date.parse(delivery.due)]));
   const isDueIn = (time, delay) => time >= before + delay - 1000 && time <= after + delay + 1000;
   assert.ok(isDueIn(due.seconds, 600_000), JSON.stringify(due));
   assert.ok(isDueIn(due.week, 3_600_000), JSON.stringify(due));
   assert.ok(Math.abs(due.date - Date.parse(delays.date)) <= after - before + 1000, JSON.stringify(due));
 });
 
-test("a failing service gets one batch in a run, and does not hold up another sender's events", async (t) => {
+test("a failing service does not hold up another sender's events", async (t) => {
   const failing = await recordingService(t, () => 410);
   const billing = await recordingService(t);
   const { gateway, dgate, run } = await relay(t, failing.url, { SHOP_SECRET: SECRET, SHOP_SERVICE: "billing" });
@@ -244,64 +250,59 @@ test("a failing service gets one batch in a run, and does not hold up another se
   await gateway.api("PATCH", "route/default/hooks", { plugins: null, modules });
   assert.equal(await post(gateway, "paid"), 202);
   await run();
-  assert.deepEqual([failing.requests.length, deliveredIds(billing)], [16, ["paid"]]);
+  assert.deepEqual([new Set(deliveredIds(failing)).size, deliveredIds(billing)], [40, ["paid"]]);
 });
 
 test("a restore keeps dead letters discarded and duplicates dropped, and a new gateway gets everything", async (t) => {
   const service = await recordingService(t, () => 500);
-  const { gateway, dgate, run } = await relay(t, service.url, { MAX_ATTEMPTS: "1" });
+  const { gateway, dgate, run } = await relay(t, service.url, {}, { max_retries: 0 });
   for (const id of ["a", "b"]) assert.equal(await post(gateway, id), 202);
   await run();
   await dgate("backup relay.backup");
-  await dgate("delete document hooks-dead/000000001");
+  const [discarded, kept] = await documents(gateway, "hooks-queue");
+  await dgate(`delete document hooks-queue/${discarded.id}`);
   assert.equal(await post(gateway, "c"), 202);
-  const dead = async (target) => (await documents(target, "hooks-dead")).map(({ id }) => id);
+  const dead = async (target) => (await documents(target, "hooks-queue&state=dead")).map(({ id }) => id);
 
   await dgate("restore relay.backup");
-  assert.deepEqual(await dead(gateway), ["000000002"]);
+  assert.deepEqual(await dead(gateway), [kept.id]);
   assert.deepEqual([await post(gateway, "a"), await post(gateway, "c")], [200, 200]);
 
   const replacement = await configured({ proxy: { workers: 1 } });
   t.after(replacement.close);
   await dgate(`restore relay.backup --admin ${replacement.admin}`);
-  assert.deepEqual(await dead(replacement), ["000000001", "000000002"]);
+  assert.deepEqual(await dead(replacement), [discarded.id, kept.id]);
   assert.equal(await post(replacement, "a"), 200);
 });
 
 test("an operator lists and replays dead letters", async (t) => {
   let status = 500;
   const service = await recordingService(t, () => status);
-  const { gateway, dgate, run } = await relay(t, service.url, { MAX_ATTEMPTS: "1" });
+  const { gateway, dgate, run } = await relay(t, service.url, {}, { max_retries: 0 });
   for (const id of ["a", "b", "c"]) assert.equal(await post(gateway, id), 202);
   await run();
-  const dead = async () => (await dgate("list documents --collection hooks-dead")).match(/\b0\d{8}\b/g) ?? [];
-  const table = await dgate("list documents --collection hooks-dead --columns id,data.id,data.received,data.lastError");
-  assert.match(table, /^0\d{8} +b +\d{4}-\S+ +status 500 from the service hooks$/m);
-  assert.match(await dgate("status"), /webhooks could not be delivered.*dgate put document hooks-replay\/all/s);
+  const table = await dgate(`list documents ${QUEUE} --state dead --columns id,data.id,data.received,delivery.error`);
+  const [, id] = table.match(/^(\S+) +b +\d{4}-\S+ +status 500 from the service hooks$/m) ?? assert.fail(table);
   status = 200;
-  await dgate("put document hooks-replay/b data=now");
+  await dgate(`patch document hooks-queue/${id} delivery:=null`);
   await run();
   assert.deepEqual(deliveredIds(service).slice(3), ["b"]);
-  await dgate(`put document hooks-replay/${(await dead())[0]} data=now`);
+  await dgate(`patch documents ${QUEUE} --state dead delivery:=null`);
   await run();
-  assert.equal((await dead()).length, 1);
-  await dgate("put document hooks-replay/all data=now");
-  await run();
-  assert.deepEqual([await dead(), service.requests.length], [[], 6]);
-  assert.doesNotMatch(await dgate("status"), /webhooks could not be delivered/);
-  const metrics = await (await fetch(`${gateway.admin}/metrics`)).text();
-  assert.match(metrics, /^dgate_function_webhook_attempts_total\{.*"dead".*\} 3$/m);
-  assert.match(metrics, /^dgate_function_webhook_attempts_total\{.*"delivered".*\} 3$/m);
-  assert.match(metrics, /^dgate_function_current_webhook_backlog\{.*\} 0$/m);
+  assert.deepEqual([await documents(gateway, "hooks-queue"), service.requests.length], [[], 6]);
 });
 
-test("an event stays in the backlog while the dead letters are full", async (t) => {
+test("dead letters leave the backlog, and a queue that is full of them rejects new events", async (t) => {
   const service = await recordingService(t, () => 500);
-  const { gateway, run } = await relay(t, service.url, { MAX_ATTEMPTS: "1", MAX_DEAD_LETTERS: "2" });
-  for (const id of ["a", "b", "c"]) assert.equal(await post(gateway, id), 202);
-  await run();
-  const size = async (name) => (await documents(gateway, name)).length;
-  assert.deepEqual([await size("hooks-dead"), await size("hooks-queue")], [2, 1]);
+  const { gateway, run } = await relay(t, service.url, { MAX_BACKLOG: "1" }, { max_retries: 0 });
+  await gateway.api("PATCH", "collection/default/hooks-queue", { max_messages: 2 });
+  for (const id of ["a", "b"]) {
+    assert.equal(await post(gateway, id), 202);
+    await run();
+  }
+  assert.equal(await post(gateway, "c"), 503);
+  await gateway.api("PATCH", "collection/default/hooks-queue", { max_messages: 3 });
+  assert.equal(await post(gateway, "c"), 202);
 });
 
 test("every acknowledged event arrives, through an outage and a killed leader", async (t) => {

@@ -4,8 +4,9 @@ import { expect, type Gateway, gateway, test } from "dgate/test";
 const SECRET = "a secret of the test";
 const QUEUE = "webhook-relay-queue";
 const STATE = "webhook-relay-state";
+const COLLECTIONS = [{ name: QUEUE, queue: true }, STATE];
 
-function relay(env: Record<string, string> = {}, collections = [QUEUE, STATE]): Gateway {
+function relay(env: Record<string, string> = {}, collections = COLLECTIONS): Gateway {
   return gateway({
     plugins: ["module/webhook-relay"],
     collections,
@@ -31,7 +32,7 @@ test("stores concurrent and later duplicates once", async () => {
 test("an entry's `sender` selects the secret", async () => {
   const gw = gateway({
     plugins: [{ name: "module/webhook-relay", config: { sender: "SHOP" } }],
-    collections: [QUEUE, STATE],
+    collections: COLLECTIONS,
     env: { PROVIDER: "github", SECRET, SERVICE: "app", SHOP_SECRET: "shop" },
   });
   expect(await send(gw, "a")).toBe(401);

@@ -2,17 +2,14 @@
 // the provider and your service's URL in webhook-relay.yaml, and run:
 //
 //   WEBHOOK_SECRET=… dgate apply -f webhook-relay.yaml
-//
-// There are no transactions, so an event is always written to its new location before it is deleted from the old one.
-// A crash can therefore duplicate an event, but never lose it.
 
 import { env as currentEnv } from "cloudflare:workers";
 import { Buffer } from "node:buffer";
-import { type ConfigSchema, type Context, type Duration, HttpError, now } from "dgate";
+import { type ConfigSchema, type Context, HttpError, now } from "dgate";
 import { clear, raise } from "dgate/conditions";
 import { createHash, createHmac, timingSafeEqual } from "dgate/crypto";
-import { count, observe, setGauge } from "dgate/metrics";
-import { type Collection, collection, isPersistent, type StateError } from "dgate/state";
+import { count, observe } from "dgate/metrics";
+import { collection, isPersistent, type StateError } from "dgate/state";
 
 export const configSchema = {
   description: "Verifies and stores webhooks, and delivers them to a service with retries.",
@@ -35,8 +32,6 @@ interface Env {
   /** With `SHOP`, the four settings above are `SHOP_PROVIDER`, `SHOP_SECRET` and so on. `config.sender` overrides it. */
   SENDER?: string;
   MAX_BACKLOG?: string;
-  MAX_ATTEMPTS?: string;
-  MAX_DEAD_LETTERS?: string;
   [setting: string]: string | undefined;
 }
 
@@ -54,20 +49,8 @@ interface StoredEvent {
   headers: [string, string][];
   base64: string;
   receivedAt: number;
-  attempts: number;
-  lastError?: string;
-  lastAttemptAt?: number;
   /** `receivedAt` for people who list events. */
   received?: string;
-}
-
-/** An operator writes any value. The job replaces it with this if the search needs several runs. */
-interface ReplayProgress {
-  startedAt: number;
-  /** The index in `REPLAY_SOURCES`. */
-  source: number;
-  cursor: string | null;
-  replayed: number;
 }
 
 /** In Base64 and with its headers, an event must fit into a 1 MiB document. */
@@ -75,32 +58,21 @@ const MAX_BODY_BYTES = 700 * 1024;
 const SIGNATURE_TOLERANCE_SECONDS = 300;
 const DEDUPLICATION_WINDOW = "96h";
 const DELIVERY_TIMEOUT_MS = 10_000;
-/** Longer than a delivery and its writes. */
-const LEASE = "20s";
 const FIRST_RETRY_MS = 5000;
 const MAX_RETRY_MS = 3_600_000;
-/** An event is stuck after this many failed attempts, or after waiting this long. */
+/** An event is stuck after this many failed attempts, or if it fails after waiting this long. */
 const STUCK_ATTEMPTS = 3;
 const STUCK_AFTER_MS = 60_000;
-const CONCURRENCY = 16;
-/** These two keep a run within the module's `limits`. */
-const MAX_RUN_MS = 10_000;
-const MAX_BATCHES = 300;
-/** A run lasts up to this long if it has waited for services that time out. */
-const MAX_EXTENDED_RUN_MS = 30_000;
-/** The part of a run that replays may take, so that deliveries continue meanwhile. */
-const MAX_REPLAY_MS = 4000;
+/** A stuck event is reported until its next attempt, and for this long in case that attempt is late. */
+const STUCK_GRACE_MS = 120_000;
 
-/** IDs start with the due time, so finding the next events does not depend on the backlog's size. */
 const queue = collection<StoredEvent>("webhook-relay-queue");
-const deadLetters = collection<StoredEvent>("webhook-relay-dead");
-const replayRequests = collection<Partial<ReplayProgress> | null>("webhook-relay-replay");
-/** The `backlog` and `dead` counters, and the expiring `seen:` and `lease:` markers. */
+/** The expiring `seen:` markers, by which duplicates are recognized. */
 const state = collection<number>("webhook-relay-state");
 
 export const position = "last";
 
-export default { fetch: receive, scheduled: deliverDueEvents } satisfies ExportedHandler<Env>;
+export default { fetch: receive, queue: deliverBatch } satisfies ExportedHandler<Env, StoredEvent>;
 
 // Senders
 
@@ -114,7 +86,7 @@ interface Sender {
   service: string;
 }
 
-/** The settings without those of any route, which is what the delivery job gets. */
+/** The settings without those of any route, which is what a delivery gets. */
 const moduleEnv = { ...currentEnv } as Env;
 
 /** Returns undefined if `env` lacks the sender's secret or service. */
@@ -290,19 +262,18 @@ async function readEvent(request: Request, env: Env, senderName: string): Promis
   const received = new Date(now());
   return {
     id,
-    sender: isKnownToJob(sender) ? sender.name : undefined,
+    sender: isKnownToDeliveries(sender) ? sender.name : undefined,
     service: sender.service,
     url: request.url,
     headers,
     base64: Buffer.from(body).toString("base64"),
     receivedAt: received.getTime(),
     received: received.toISOString(),
-    attempts: 0,
   };
 }
 
-/** Whether the delivery job can look up the sender's secret and service, which it cannot if the route sets them. */
-function isKnownToJob(sender: Sender): boolean {
+/** Whether a delivery can look up the sender's secret and service, which it cannot if the route sets them. */
+function isKnownToDeliveries(sender: Sender): boolean {
   const known = readSender(moduleEnv, sender.name);
   if (known?.service === sender.service && known.secrets[0] === sender.secrets[0]) return true;
   if (!hasWarnedOfRouteSettings) {
@@ -314,22 +285,23 @@ function isKnownToJob(sender: Sender): boolean {
   return false;
 }
 
-/** Returns false for a duplicate. The marker is written last, so it proves that the event is stored. */
+/** Returns false for a duplicate. The event and its marker commit together. */
 async function storeOnce(event: StoredEvent, maxBacklog: number): Promise<boolean> {
   // Earlier versions of this module identified every event by its service.
   const serviceMarker = seenMarker(event.service, event);
   const marker = event.sender === undefined ? serviceMarker : seenMarker(`sender:${event.sender}`, event);
   if ((await state.get(marker)) || (await state.get(serviceMarker))) return false;
-  const backlog = await state.get("backlog");
-  if (backlog && backlog.data >= maxBacklog) throw rejection(503, "backlog_full", "too many events are waiting");
+  const { backlogCount } = await queue.metrics();
+  if (backlogCount >= maxBacklog) throw rejection(503, "backlog_full", "too many events are waiting");
 
-  const key = await enqueue(event, 0);
-  if (!(await createMarker(marker, DEDUPLICATION_WINDOW))) {
-    await queue.delete(key);
-    return false;
+  try {
+    const send = [{ queue: queue.name, body: event }];
+    await state.put(marker, now(), { if_version: 0, ttl: DEDUPLICATION_WINDOW, send });
+    return true;
+  } catch (error) {
+    if (hasCode(error, "conflict")) return false;
+    throw error;
   }
-  await adjustBacklog(1);
-  return true;
 }
 
 function seenMarker(scope: string, event: StoredEvent): string {
@@ -344,146 +316,56 @@ function rejection(status: number, result: string, detail: string): HttpError {
 
 // Delivery
 
-type Outcome = "delivered" | "retry" | "dead" | "skipped";
-
 interface Failure {
   error: string;
   /** The delay that the service has asked for with `Retry-After`. */
   retryAfterMs?: number;
 }
 
-interface Limits {
-  attempts: number;
-  deadLetters: number;
+async function deliverBatch({ messages }: MessageBatch<StoredEvent>, env: Env, ctx: Context): Promise<void> {
+  // One event that cannot be read must not end the batch while other deliveries are in flight.
+  const results = await Promise.allSettled(messages.map((message) => deliver(message, env, ctx)));
+  const rejected = results.find((result) => result.status === "rejected");
+  if (rejected) throw rejected.reason;
+  if (!results.every((result) => result.status === "fulfilled" && result.value)) return;
+
+  // Another event that is still stuck raises the condition again at its next attempt.
+  const hasRecovered = messages.some(({ attempts }) => attempts > STUCK_ATTEMPTS);
+  if (hasRecovered || (await queue.metrics()).backlogCount <= messages.length) clear("webhook_stuck");
 }
 
-/** Returns "idle" if no event was due, which keeps the run out of the log. */
-async function deliverDueEvents(_: ScheduledController, env: Env, ctx: Context): Promise<"idle" | undefined> {
-  const limits = {
-    attempts: integerSetting(env, "MAX_ATTEMPTS", 36),
-    deadLetters: integerSetting(env, "MAX_DEAD_LETTERS", 10_000),
-  };
-  const start = now();
-  let deadline = start + MAX_RUN_MS;
-  await handleReplayRequests(start + MAX_REPLAY_MS);
-
-  // A service that fails all its events in a batch is probably down, so its other events wait for the next run.
-  const failingServices = new Set<string>();
-  const allServices = allSenders(env).map(({ service }) => service);
-  let cursor: string | null = null;
-  let isIdle = true;
-  for (let batch = 0; batch < MAX_BATCHES && now() < deadline; batch++) {
-    const page = await queue.list({ limit: CONCURRENCY, cursor });
-    const due = page.items.filter(isDue);
-    if (due.length > 0) isIdle = false;
-    const ready = due.filter(({ data }) => !failingServices.has(serviceOf(data, env)));
-    const outcomes = await allFinished(ready.map(({ id }) => attempt(id, limits, env, ctx)));
-    await adjustBacklog(-outcomes.filter((outcome) => outcome === "delivered" || outcome === "dead").length);
-    const services = ready.map(({ data }) => serviceOf(data, env));
-    for (const service of new Set(services)) {
-      if (outcomes.some((outcome, index) => services[index] === service && outcome !== "retry")) continue;
-      failingServices.add(service);
-      deadline = Math.min(now() + MAX_RUN_MS, start + MAX_EXTENDED_RUN_MS);
-    }
-    const areAllFailing = failingServices.size > 0 && allServices.every((service) => failingServices.has(service));
-    if (!page.next || due.length < page.items.length || areAllFailing) break;
-    cursor = page.next;
-  }
-  const waiting = await queue.list({ limit: CONCURRENCY });
-  await recountBacklog(waiting);
-  reportStuckEvents(waiting);
-  await reportDeadLetters();
-  return isIdle ? "idle" : undefined;
-}
-
-function serviceOf(event: StoredEvent, env: Env): string {
-  if (event.sender === undefined) return event.service;
-  return readSender(env, event.sender)?.service ?? event.service;
-}
-
-/**
- * Looks only at the front of the queue, because events are large. A longer queue may hide a stuck event, so the
- * condition is then left to expire.
- */
-function reportStuckEvents({ items, next }: QueuePage): void {
-  const isStuck = ({ data }: StoredDocument) =>
-    data.attempts >= STUCK_ATTEMPTS || now() - data.receivedAt >= STUCK_AFTER_MS;
-  const event = (items.find((item) => isStuck(item) && item.data.lastError) ?? items.find(isStuck))?.data;
-  if (!event && !next) clear("webhook_stuck");
-  if (!event) return;
-  const cause = event.lastError ? `last failed with ${event.lastError}` : "waits behind other events";
-  raise("webhook_stuck", {
-    summary: "acknowledged webhooks are still waiting for delivery",
-    detail: `event ${event.id} from ${new Date(event.receivedAt).toISOString()} ${cause}: when the service works again, \`dgate put document ${replayRequests.name}/all data=now\` retries all events immediately`,
-    ttl: "2m",
-  });
-}
-
-/** In a cluster, the job can move to another node, so the condition expires unless the next runs raise it again. */
-async function reportDeadLetters(): Promise<void> {
-  const [first] = (await deadLetters.list({ limit: 1 })).items;
-  if (!first) return clear("webhook_dead_letters");
-  raise("webhook_dead_letters", {
-    summary: "acknowledged webhooks could not be delivered",
-    detail: `event ${first.data.id} failed with ${first.data.lastError}: \`dgate list documents --collection ${deadLetters.name}\` lists all dead letters, and \`dgate put document ${replayRequests.name}/all data=now\` replays them`,
-    ttl: "2m",
-  });
-}
-
-/** An event's key starts with its due time, which is too late if the gateway's clock has been corrected since. */
-function isDue({ id, data }: StoredDocument): boolean {
-  const wait = Number.parseInt(id, 10) - now();
-  return wait <= 0 || wait > MAX_RETRY_MS || data.attempts === 0;
-}
-
-/** Like `Promise.all`, but one failure does not end the run while other deliveries are in flight. */
-async function allFinished<T>(work: Promise<T>[]): Promise<T[]> {
-  await Promise.allSettled(work);
-  return Promise.all(work);
-}
-
-/** Returns a waiting event, unless another run has taken it. Runs can overlap in a cluster. */
-async function lease(key: string): Promise<StoredEvent | undefined> {
-  // The lease is never released, because a retry gets a new key.
-  if (!(await createMarker(`lease:${key}`, LEASE))) return undefined;
-  // After its write, this node sees everything that an earlier holder of the lease has done.
-  return (await queue.get(key))?.data;
-}
-
-async function attempt(key: string, limits: Limits, env: Env, ctx: Context): Promise<Outcome> {
-  const stored = await lease(key);
-  if (!stored) return "skipped";
-
-  const event = { ...stored, attempts: stored.attempts + 1, lastAttemptAt: now() };
-  const failure = await send(event, env, ctx).catch((error): Failure => ({ error: String(error) }));
-  event.lastError = failure?.error;
-  let outcome: Outcome;
+/** Makes one attempt, and returns whether the service has accepted the event. */
+async function deliver(message: Message<StoredEvent>, env: Env, ctx: Context): Promise<boolean> {
+  const { body: event, attempts } = message;
+  const failure = await send(event, attempts, env, ctx).catch((error): Failure => ({ error: String(error) }));
+  const waitedMs = Math.max(now() - event.receivedAt, 0);
   if (!failure) {
-    outcome = "delivered";
-    const seconds = Math.max(now() - event.receivedAt, 0) / 1000;
-    observe("webhook_delay_seconds", seconds, {}, [1, 5, 10, 60, 600, 3600, 86_400]);
-  } else if (event.attempts >= limits.attempts && (await storeDeadLetter(event, limits.deadLetters))) {
-    outcome = "dead";
-  } else {
-    outcome = "retry";
-    const backoff = Math.min(FIRST_RETRY_MS * 2 ** (event.attempts - 1), MAX_RETRY_MS);
-    const requestedMs = Math.min(failure.retryAfterMs ?? 0, MAX_RETRY_MS);
-    const delayMs = Math.max(backoff * (0.75 + Math.random() / 4), requestedMs);
-    await enqueue(event, delayMs);
-    const next = `attempt ${event.attempts + 1} follows in ${Math.round(delayMs / 1000)} s`;
-    console.warn(`cannot deliver event ${event.id}: ${event.lastError}; ${next}`);
+    message.ack();
+    observe("webhook_delay_seconds", waitedMs / 1000, {}, [1, 5, 10, 60, 600, 3600, 86_400]);
+    return true;
   }
-  await queue.delete(key);
-  count("webhook_attempts", 1, { result: outcome });
-  return outcome;
+
+  const backoffMs = Math.min(FIRST_RETRY_MS * 2 ** (attempts - 1), MAX_RETRY_MS);
+  const requestedMs = Math.min(failure.retryAfterMs ?? 0, MAX_RETRY_MS);
+  const delaySeconds = Math.ceil(Math.max(backoffMs * (0.75 + Math.random() / 4), requestedMs) / 1000);
+  message.retry({ delaySeconds, error: failure.error });
+  console.warn(`cannot deliver event ${event.id}: ${failure.error}, in attempt ${attempts}`);
+  if (attempts >= STUCK_ATTEMPTS || waitedMs >= STUCK_AFTER_MS) {
+    raise("webhook_stuck", {
+      summary: "acknowledged webhooks are still waiting for delivery",
+      detail: `event ${event.id} from ${new Date(event.receivedAt).toISOString()} last failed with ${failure.error}: when the service works again, \`dgate patch documents --collection ${queue.name} --state delayed delivery.due:=null\` retries all events immediately`,
+      ttl: `${delaySeconds * 1000 + STUCK_GRACE_MS}ms`,
+    });
+  }
+  return false;
 }
 
 /** Signs and sends the event. Returns nothing if the service has accepted it. */
-async function send(event: StoredEvent, env: Env, ctx: Context): Promise<Failure | undefined> {
+async function send(event: StoredEvent, attempt: number, env: Env, ctx: Context): Promise<Failure | undefined> {
   const body = Buffer.from(event.base64, "base64");
   const headers = new Headers(event.headers);
   headers.set("x-relay-event-id", event.id);
-  headers.set("x-relay-attempt", String(event.attempts));
+  headers.set("x-relay-attempt", String(attempt));
 
   const provider = Object.values(PROVIDERS).find(({ eventHeaders }) =>
     event.headers.some(([name]) => eventHeaders.test(name)),
@@ -519,124 +401,6 @@ function parseRetryAfter(header: string): number | undefined {
   if (/^\d+$/.test(header)) return Number(header) * 1000;
   const time = Date.parse(header);
   return Number.isNaN(time) ? undefined : time - Date.now();
-}
-
-/**
- * Returns false if the next ID is in use. Dead letters cycle through `capacity` IDs, which bounds them without a count
- * that an operator's deletions would invalidate.
- */
-async function storeDeadLetter(event: StoredEvent, capacity: number): Promise<boolean> {
-  const id = String((await state.increment("dead")) % capacity).padStart(9, "0");
-  if (!(await unlessConflict(deadLetters.put(id, event, { if_version: 0 })))) {
-    console.error(`event ${event.id} stays in the backlog: replay or delete dead letters to make room`);
-    return false;
-  }
-  console.error(`event ${event.id} is now the dead letter ${id}: ${event.lastError}`);
-  return true;
-}
-
-// Replays
-
-type QueuePage = Awaited<ReturnType<typeof queue.list>>;
-type StoredDocument = QueuePage["items"][number];
-
-interface ReplaySource {
-  events: Collection<StoredEvent>;
-  /** Moves an event to the front of the queue. */
-  replay(document: StoredDocument): Promise<void>;
-}
-
-/** Waiting events come first, because replayed dead letters join them. */
-const REPLAY_SOURCES: ReplaySource[] = [
-  {
-    events: queue,
-    async replay({ id }) {
-      if (Number.parseInt(id, 10) <= now()) return;
-      const event = await lease(id);
-      if (!event) return;
-      await enqueue(event, 0);
-      await queue.delete(id);
-    },
-  },
-  {
-    events: deadLetters,
-    async replay({ id, data, revision }) {
-      await enqueue({ ...data, attempts: 0 }, 0);
-      // An overlapping run may have reused the ID.
-      await unlessConflict(deadLetters.delete(id, { if_revision: revision }));
-      await adjustBacklog(1);
-    },
-  },
-];
-
-/** The ID of a replay request is the ID of an event, the ID of a dead letter, or `all`. */
-async function handleReplayRequests(deadline: number): Promise<void> {
-  const requests = await replayRequests.list({ limit: CONCURRENCY, revision: true });
-  for (const { id, data, revision } of requests.items) {
-    const start = { startedAt: now(), source: 0, cursor: null, replayed: 0 };
-    const progress = data?.startedAt ? { ...start, ...data } : start;
-    while (progress.source < REPLAY_SOURCES.length && now() < deadline) await replayPage(id, progress);
-    // A conflict means that the operator has repeated the request, which then starts again.
-    if (progress.source < REPLAY_SOURCES.length) {
-      await unlessConflict(replayRequests.put(id, progress, { if_revision: revision }));
-      return;
-    }
-    if (progress.replayed === 0) console.warn(`cannot replay \`${id}\`: no undelivered event matches`);
-    else console.info(`replaying \`${id}\`, which matches ${progress.replayed} of the undelivered events`);
-    await unlessConflict(replayRequests.delete(id, { if_revision: revision }));
-  }
-}
-
-/** Replays the matching events of the next page, and advances `progress`. Pages are small because events are large. */
-async function replayPage(wanted: string, progress: ReplayProgress): Promise<void> {
-  const source = REPLAY_SOURCES[progress.source];
-  const page = await source.events.list({ limit: CONCURRENCY, cursor: progress.cursor, revision: true });
-  const matches = page.items.filter(({ id, data }) => {
-    // An event that has failed again since the request must not be replayed in a loop.
-    const isAlreadyRetried = (data.lastAttemptAt ?? 0) >= progress.startedAt;
-    return !isAlreadyRetried && ["all", id, data.id].includes(wanted);
-  });
-  await allFinished(matches.map((document) => source.replay(document)));
-  progress.replayed += matches.length;
-  progress.cursor = page.next;
-  if (!page.next) progress.source++;
-}
-
-// Storage
-
-async function enqueue(event: StoredEvent, delayMs: number): Promise<string> {
-  const key = `${Math.round(now() + delayMs)}-${crypto.randomUUID()}`;
-  await queue.put(key, event);
-  return key;
-}
-
-/** Returns false if the marker exists. */
-function createMarker(id: string, ttl: Duration): Promise<boolean> {
-  return unlessConflict(state.put(id, now(), { if_version: 0, ttl }));
-}
-
-/** Returns whether a conditional write was applied. */
-async function unlessConflict(write: Promise<unknown>): Promise<boolean> {
-  try {
-    await write;
-    return true;
-  } catch (error) {
-    if (hasCode(error, "conflict")) return false;
-    throw error;
-  }
-}
-
-async function adjustBacklog(by: number): Promise<void> {
-  if (by === 0) return;
-  await state.increment("backlog", { by }).catch((error) => console.warn(`cannot update the backlog: ${error}`));
-}
-
-/** A crash can leave the counter slightly wrong, so it is corrected whenever the queue is short. */
-async function recountBacklog(page: QueuePage): Promise<void> {
-  const counted = (await state.get("backlog"))?.data ?? 0;
-  const backlog = page.next ? Math.max(counted, page.items.length) : page.items.length;
-  await adjustBacklog(backlog - counted);
-  setGauge("webhook_backlog", backlog);
 }
 
 function integerSetting(env: Env, name: string, fallback: number): number {

@@ -51,14 +51,13 @@ function resources(receiver: string): object {
   const relay = {
     name: "webhook-relay",
     source_file: resolve("plugins/js/webhook-relay/webhook-relay.ts"),
-    schedule: ["* * * * * *"],
-    overlap: "skip",
+    consumes: [{ queue: "webhook-relay-queue" }],
     limits: { cpu: "30s", wall: "1m" },
     env: { SECRET, SERVICE: "receiver" },
   };
   return {
     services: [{ name: "receiver", urls: [receiver] }],
-    collections: ["queue", "dead", "replay", "state"].map((name) => ({ name: `webhook-relay-${name}` })),
+    collections: [{ name: "webhook-relay-queue", queue: true }, { name: "webhook-relay-state" }],
     modules: [relay],
     routes: PROVIDERS.map((name) => ({
       name,

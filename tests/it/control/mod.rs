@@ -26,6 +26,7 @@ mod rollouts;
 mod secrets;
 mod stored_format;
 mod upgrade;
+mod webhook_relay;
 
 use std::net::SocketAddr;
 

@@ -4,6 +4,7 @@
 use dgate_tests::client::{self, DEADLINE, poll_until};
 use dgate_tests::gateway::call;
 use dgate_tests::process::{Process, TestDir};
+use dgate_tests::upstream::TestUpstream;
 use serde_json::{Value, json};
 use std::fs::{self, File};
 use std::path::{Path, PathBuf};
@@ -11,6 +12,8 @@ use std::process::Command;
 use std::time::Duration;
 use tempfile::TempDir;
 use tokio::net::TcpSocket;
+
+use super::webhook_relay as relay;
 
 /// An archive that an earlier release has written, and what to expect from it.
 struct Release {
@@ -349,6 +352,65 @@ async fn keeps_the_checks_of_release_4_0() {
         assert_checks_of_release_4_0(node).await;
         assert_checks_of_the_candidate(node).await;
     }
+}
+
+#[tokio::test]
+async fn relay_keeps_its_schedule_until_the_last_member_of_release_4_0_is_upgraded() {
+    let _addresses = StoredAddresses::reserve();
+    let unpacked = FORMAT_10.unpack();
+    let start = |number: u8| {
+        serve(
+            &unpacked.path().join(format!("cluster/node{number}")),
+            "data",
+        )
+    };
+    // Node 3 is stopped, so the member list still has its kinds of release 4.0.
+    let nodes = [1, 2].map(start);
+    poll_until(2 * DEADLINE, "a write", async || {
+        accepts_a_write(&nodes[0]).await
+    })
+    .await;
+
+    let service = TestUpstream::echo();
+    let later = relay::in_half_an_hour();
+    let mut file = relay::short_file(&service);
+    file["documents"] = relay::events(later).into();
+    let headers = [("x-dgate-key", ADMIN_KEY)];
+    let applied = call(
+        nodes[0].admin_addr(),
+        "POST",
+        "/api/v1/apply",
+        &headers,
+        Some(file),
+    )
+    .await;
+    assert_eq!(applied.status, 200, "{}", applied.text());
+    let module = format!("/api/v1/{}?consistent=true", relay::MODULE);
+    for (node, status) in nodes.iter().zip([202, 200]) {
+        assert_eq!(
+            admin_get(node, &module).await["schedule"],
+            json!(["*/5 * * * * *"])
+        );
+        assert_eq!(relay::post_event(node.addr(), "before").await, status);
+    }
+    relay::assert_delivered(&service, &["before 1", "due 3"]).await;
+    let messages = format!("/api/v1/{}&consistent=true", relay::MESSAGES);
+    poll_until(DEADLINE, "the end of the job's run", async || {
+        admin_get(&nodes[0], &messages).await["items"][1].is_null()
+    })
+    .await;
+
+    let last = start(3);
+    for node in nodes.iter().chain([&last]) {
+        poll_until(2 * DEADLINE, "the migration", async || {
+            admin_get(node, &module).await["consumes"].is_array()
+        })
+        .await;
+        relay::assert_kept_events(&admin_get(node, &messages).await, later);
+    }
+    assert_eq!(relay::post_event(last.addr(), "before").await, 200);
+    assert_eq!(relay::post_event(last.addr(), "after").await, 202);
+    relay::assert_delivered(&service, &["after 1", "before 1", "due 3"]).await;
 }
 
 impl Release {

@@ -103,7 +103,7 @@ fn the_env_of_a_test_reaches_a_shipped_plugin_under_either_name() {
     let body = "for (const name of ['dgate/webhook-relay', 'module/hooks']) {
           const gw = gateway({
             plugins: [name],
-            collections: ['webhook-relay-queue', 'webhook-relay-dead', 'webhook-relay-replay', 'webhook-relay-state'],
+            collections: [{ name: 'webhook-relay-queue', queue: true }, 'webhook-relay-state'],
             services: { billing: upstream() },
             env: { PROVIDER: 'stripe', SECRET: 'whsec_for_tests', SERVICE: 'billing' },
           });

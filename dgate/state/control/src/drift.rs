@@ -8,6 +8,7 @@ use super::file_resource::{FileResource, list_for_log, put_spec};
 use super::{Control, Op};
 use dgate_model::problem::Warning;
 use dgate_model::resource::{Key, Kind, Spec, State, Stored};
+use dgate_model::shipped::relay;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
@@ -22,6 +23,9 @@ pub struct Drift {
 
 impl Drift {
     fn between(declared: &Spec, actual: Option<&Spec>, state: &State) -> Option<Self> {
+        if actual.is_none() && relay::is_retired(&declared.key(), state) {
+            return None;
+        }
         let mut fields = actual.map(|actual| declared.differing_fields(actual));
         if let Some(fields) = &mut fields
             && matches!(declared, Spec::Consumer(_))
@@ -34,6 +38,7 @@ impl Drift {
         {
             let mut migrated = declared.clone();
             state.retain_migrated_settings(&mut migrated);
+            relay::conform_to_stored(&mut migrated, state);
             let pinned = state.with_older_defaults(&migrated);
             for form in [&migrated].into_iter().chain(&pinned) {
                 let differing = form.differing_fields(actual);

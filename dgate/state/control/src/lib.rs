@@ -73,6 +73,7 @@ pub mod pipeline;
 mod plugins;
 mod preload;
 mod queues;
+mod relay;
 mod replication;
 mod retry;
 mod rollback;
@@ -116,7 +117,7 @@ use dgate_core::Registry;
 use dgate_core::internal::gateway::GatewayContext;
 use dgate_core::internal::plugin::LayerHost;
 use dgate_core::internal::timeline::live::Traces;
-use dgate_ledger::Entry;
+use dgate_ledger::{Command, Entry};
 use dgate_model::resource::{State, Stored};
 use dgate_snapshot::{Compiler, Globals, Snapshot};
 use parking_lot::Mutex;
@@ -194,7 +195,17 @@ impl Control {
         globals: Option<Globals>,
         inspect: &mut dyn FnMut(&Snapshot),
     ) -> Result<Applied, Rejection> {
-        self.with_shipped_plugins(entry, |entry| self.apply_expanded(entry, globals, inspect))
+        let dry_run = entry.options.dry_run;
+        let is_rollout = matches!(entry.command, Command::Rollout(_));
+        let applied = self.with_shipped_plugins(entry, |mut entry| {
+            self.conform_to_relays(&mut entry)?;
+            self.apply_expanded(entry, globals, inspect)
+        })?;
+        // A change without effect needs no quorum, so it must not wait for one here.
+        if !dry_run && (!applied.changes.is_empty() || is_rollout) {
+            self.migrate_relays();
+        }
+        Ok(applied)
     }
 
     fn apply_expanded(
@@ -408,8 +419,9 @@ impl Control {
                 std::thread::sleep(pause);
             }
         }
-        let entry = Entry::now(change, options.clone());
+        let mut entry = Entry::now(change, options.clone());
         if entry.changes_only_documents() {
+            self.conform_documents_to_relays(&mut entry);
             return write_documents(&self.ledger, entry);
         }
         let input_keys = self.keys_if_rollout_active(&entry.change);
@@ -420,7 +432,8 @@ impl Control {
 
     /// Applies an entry that changes only documents, and occupies no thread while it waits. Returns
     /// `None` if the write was interrupted, so that its outcome is unknown.
-    pub async fn write_documents(&self, entry: Entry) -> Option<Result<Applied, Rejection>> {
+    pub async fn write_documents(&self, mut entry: Entry) -> Option<Result<Applied, Rejection>> {
+        self.conform_documents_to_relays(&mut entry);
         if !entry.options.dry_run {
             for pause in self.ledger.pauses_for_sweep(&entry.change) {
                 tokio::time::sleep(pause).await;

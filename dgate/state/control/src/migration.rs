@@ -7,10 +7,11 @@
 //!
 //! Each [step](MigrationStep) runs once for the stored state, and again whenever a restore or a
 //! rollback brings older resources back. Until the stored state has had a step, the compiler acts as
-//! if it had.
+//! if it had. The [webhook relay](super::relay) is migrated after these steps.
 
 use super::checks::check_module_sizes;
 use super::preload::without_documents;
+use super::relay::pending_relays;
 use super::{ChangeSet, Control, Op, Options, Rejection};
 use dgate_ledger::{Amendments, Command, Entry, Migration, MigrationStep};
 use dgate_model::resource::{HandlerOrder, Key, State};
@@ -30,7 +31,7 @@ impl Control {
         }
         let mut steps = MigrationStep::ALL.into_iter();
         match steps.try_for_each(|step| self.commit_step(step)) {
-            Ok(()) => true,
+            Ok(()) => self.migrate_relays(),
             // Another node was faster, or the cluster is still starting.
             Err(Rejection::Revision { .. } | Rejection::NoQuorum) => false,
             Err(error) => {
@@ -42,7 +43,8 @@ impl Control {
 
     /// Whether the stored state needs no further migration.
     pub fn is_migrated(&self) -> bool {
-        MigrationStep::pending(&self.committed()).is_none()
+        let state = self.committed();
+        MigrationStep::pending(&state).is_none() && pending_relays(&state).next().is_none()
     }
 
     fn commit_step(&self, step: MigrationStep) -> Result<(), Rejection> {
@@ -78,8 +80,8 @@ impl Control {
         let versions = amendments(step, &state, &snapshot);
         let migration = Migration::new(step, &state, versions, &declared_orders);
         let command = Command::Migrate(Arc::new(migration));
-        self.apply_entry(Entry::with_command(command, change, options), None)
-            .map(drop)
+        let entry = Entry::with_command(command, change, options);
+        self.apply_expanded(entry, None, &mut |_| {}).map(drop)
     }
 
     /// If an entry brings older resources back, gives them the steps that they lack and that the

@@ -9,6 +9,7 @@ use super::{Applied, ChangeSet, Control, Op, Options, Rejection};
 use dgate_ledger::{MigrationStep, Ownership};
 use dgate_model::problem::Warning;
 use dgate_model::resource::{Key, Kind, Spec, State, Stored};
+use dgate_model::shipped::relay;
 use std::collections::BTreeSet;
 
 /// Maximum number of attempts if other writers change the state at the same time.
@@ -215,6 +216,9 @@ impl Control {
                     current.pin_older_defaults(after);
                 }
                 after.copy_marks_from(&stored.spec);
+            }
+            if let Some(after) = &mut changed.after {
+                relay::conform_to_stored(after, current);
             }
             let has_same_owner = stored.is_none_or(|stored| stored.owner() == owner_after.name());
             let is_same =

@@ -127,7 +127,7 @@ impl Control {
     }
 
     /// Catches up first, because a lagging node could replace a module that was just created.
-    fn current_for_write(&self, options: &Options) -> Result<Arc<State>, Rejection> {
+    pub(super) fn current_for_write(&self, options: &Options) -> Result<Arc<State>, Rejection> {
         if let Some(log) = self.ledger.log()
             && log.has_state()
             && !options.dry_run

@@ -68,6 +68,9 @@ pub struct Migration {
     /// The resources whose `request_handlers: last` a user has written.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub(super) declared_orders: Vec<String>,
+    /// If set, the entry migrates a `webhook-relay` instead: see [`Self::for_relay`].
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(super) relay_documents: Option<Vec<String>>,
 }
 
 impl Migration {
@@ -95,6 +98,18 @@ impl Migration {
             rollouts: state.active_rollouts().map(|rollout| rollout.id).collect(),
             marks,
             declared_orders: declared_orders.iter().map(encode_key).collect(),
+            relay_documents: None,
+        }
+    }
+
+    /// Applies the entry's operations, which may turn a collection with documents into a queue. The
+    /// events among `documents` then become messages, and the other `documents` are deleted.
+    pub fn for_relay(state: &State, documents: &[Key]) -> Self {
+        // The relay follows this step, whose entries no member of release 4.0 applies.
+        let step = MigrationStep::EntryPositions;
+        Self {
+            relay_documents: Some(documents.iter().map(encode_key).collect()),
+            ..Self::new(step, state, BTreeMap::new(), &BTreeSet::new())
         }
     }
 }

@@ -25,6 +25,9 @@ pub(super) fn plan(
             id: rollout.id,
         });
     }
+    if migration.relay_documents.is_some() {
+        return plan::plan(current, entry, Deletions::Checked, has_documents);
+    }
     let (live, rollouts) = amended_resources(current, migration)?;
     let restore = |spec: &Spec| Op::Restore(Box::new(spec.clone()));
     entry.change.ops.extend(live.values().map(restore));

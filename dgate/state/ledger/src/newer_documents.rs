@@ -80,6 +80,15 @@ impl RestoreRules {
         Self { on_newer, ..self }
     }
 
+    /// Records that a document of the backup is restored under another key.
+    pub fn rename(&mut self, from: &Key, to: &Key) {
+        if let Some(times) = &mut self.written_at
+            && let Some(time) = times.remove(&from.path())
+        {
+            times.insert(to.path(), time);
+        }
+    }
+
     /// Returns why the restore is refused, if it would overwrite newer documents unasked.
     pub(super) fn refusal(&self, newer: &NewerByCollection) -> Option<String> {
         let overwritten = newer

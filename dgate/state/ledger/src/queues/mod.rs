@@ -106,7 +106,9 @@ impl Queues {
             let collection = collection_of(document);
             commit.state.queue(&collection).map(|_| collection)
         };
-        let mut has_messages = false;
+        // A migration turns a collection with documents into a queue.
+        let mut changed = commit.resources.iter();
+        let mut has_messages = changed.any(|change| commit.state.queue(&change.key).is_some());
         for (key, versions) in documents {
             let Some(queue) = queue_of(key) else { continue };
             let (_, id) = key.place();

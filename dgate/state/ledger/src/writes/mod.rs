@@ -4,6 +4,7 @@ mod declarations;
 mod deletions;
 mod messages;
 mod owners;
+mod relay_events;
 #[cfg(test)]
 mod tests;
 mod withdrawals;
@@ -129,6 +130,9 @@ impl<'a> Writes<'a> {
         self.written.last_written = self.written.last_document();
         if let Command::Queue(command) = &self.entry.command {
             self.apply_queue_command(command)?;
+        }
+        if let Command::Migrate(migration) = &self.entry.command {
+            self.migrate_relay_documents(migration)?;
         }
         if !self.ownership_conflicts.is_empty() {
             return Err(Rejection::owned(&self.ownership_conflicts));

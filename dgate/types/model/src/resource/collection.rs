@@ -89,6 +89,8 @@ pub enum OnRestore {
 }
 
 impl Collection {
+    pub(crate) const DEFAULT_MAX_MESSAGES: u64 = 100_000;
+
     /// Compiles the collection's JSON Schema, or returns `None` if it has none. Cache the result,
     /// because compilation time grows with the schema's size.
     ///
@@ -102,7 +104,7 @@ impl Collection {
     }
 
     pub fn max_messages(&self) -> u64 {
-        self.max_messages.unwrap_or(100_000)
+        self.max_messages.unwrap_or(Self::DEFAULT_MAX_MESSAGES)
     }
 
     /// Whether the collection is a queue that must survive a restart.

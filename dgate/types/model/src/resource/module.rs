@@ -387,14 +387,12 @@ impl Module {
 
     /// The source that runs, which for a shipped plugin comes from the binary.
     pub fn code(&self) -> &str {
-        let plugin = self.package.as_deref().and_then(shipped::find);
-        plugin.map_or(&self.source, |plugin| plugin.source)
+        shipped::find_for(self).map_or(&self.source, |plugin| plugin.source)
     }
 
     /// Like [`Self::code`], but shares the source instead of borrowing it.
     pub fn shared_code(&self) -> Arc<str> {
-        let plugin = self.package.as_deref().and_then(shipped::find);
-        plugin.map_or_else(|| self.source.clone(), |plugin| plugin.source.into())
+        shipped::find_for(self).map_or_else(|| self.source.clone(), |plugin| plugin.source.into())
     }
 
     /// The collections without which a shipped plugin cannot run.

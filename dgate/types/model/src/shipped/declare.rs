@@ -1,7 +1,7 @@
 //! Writes what a shipped plugin declares into the resources that use it. Its permissions and
 //! collections are therefore stored, shown and authorized like those that a user has written.
 
-use super::{PREFIX, ShippedPlugin, find};
+use super::{PREFIX, ShippedPlugin, find, relay};
 use crate::input::{Diagnostic, Node, PluginUse, Value};
 use serde_json::{Value as Json, json};
 
@@ -16,9 +16,12 @@ pub(crate) fn add_declared_fields(module: &Node) -> Option<Node> {
     let mut module = module.clone();
     set_if_absent(&mut module, &["source"], &json!(""));
     // The compiler reports a plugin that this version lacks.
-    let Some(plugin) = find(package) else {
+    let Some(mut plugin) = find(package) else {
         return Some(module);
     };
+    if package == relay::PACKAGE && !items(&module, "schedule").is_empty() {
+        plugin = &relay::SCHEDULED;
+    }
     let manifest = plugin.manifest();
     for (field, value) in manifest["module"].as_object().into_iter().flatten() {
         let Json::Object(parts) = value else {

@@ -230,27 +230,22 @@ async fn reports_stuck_webhooks_until_they_are_delivered() {
         "services": [{"name": "receiver", "urls": [receiver.url()]}],
         "modules": [{"name": "webhook-relay", "package": "dgate/webhook-relay", "env": env}],
     }}));
-    let put = async |path: &str, data: Value| {
-        let path = format!("document/default/webhook-relay-{path}");
-        admin(&gateway, "PUT", &path, Some(json!({"data": data}))).await;
-    };
-    let run = async || {
-        drop(
-            gateway
-                .call_api("POST", "module/default/webhook-relay/run", None)
-                .await,
-        )
+    let put = async |attempts: u32| {
+        // The event's arrival is in the future, so that its age plays no part.
+        let event = json!({"id": "evt_1", "service": "receiver", "url": "http://a.test/", "headers": [], "base64": "",
+            "receivedAt": 4e12});
+        let message = json!({"data": event, "delivery": {"attempts": attempts}});
+        let path = "document/default/webhook-relay-queue/a";
+        admin(&gateway, "PUT", path, Some(message)).await;
     };
 
-    // The event has failed twice. Its arrival is in the future, so that its age plays no part.
     receiver.respond_with(503);
-    let event = json!({"id": "evt_1", "service": "receiver", "url": "http://a.test/", "headers": [], "base64": "",
-        "receivedAt": 4e12, "attempts": 2});
-    put("queue/1-a", event).await;
+    put(2).await;
     let code = "function_webhook_stuck";
-    repeat_until_raised(&gateway, code, "status 503 from the service receiver", run).await;
+    let detail = "status 503 from the service receiver";
+    repeat_until_raised(&gateway, code, detail, async || {}).await;
 
     receiver.respond_with(200);
-    put("replay/all", "now".into()).await;
-    repeat_until_healthy(&gateway, run).await;
+    put(3).await;
+    repeat_until_healthy(&gateway, async || {}).await;
 }
