@@ -47,7 +47,7 @@ interface Queue<Body = unknown> {
 interface QueueRetryOptions {
   /** The time until the next attempt, at most 366 days. Default: the consumer's `retry_delay`. */
   delaySeconds?: number;
-  /** Why the attempt has failed, for the message's `delivery.error`. Cloudflare Workers lack this option. */
+  /** Why the attempt failed. It is stored in the message's `delivery.error`. Cloudflare has no such option. */
   error?: string;
 }
 
