@@ -25,6 +25,7 @@ pub(crate) fn document_json(stored: &StoredDocument) -> String {
     let (collection, id) = stored.key.place();
     let mut document = Document::new(&*stored.key.namespace, collection, id, Value::Null);
     document.expires_at = stored.expires_at;
+    document.delivery.clone_from(&stored.delivery);
     let mut fields = Spec::Document(Box::new(document)).to_json();
     if let Some(fields) = fields.as_object_mut() {
         fields.remove("data");
