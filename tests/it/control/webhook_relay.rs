@@ -2,6 +2,7 @@
 //! tests that in a cluster with a member of that release.
 
 use dgate_ledger::{Options, clock};
+use dgate_model::resource::rfc3339;
 use dgate_tests::client::{DEADLINE, poll_until, send_raw};
 use dgate_tests::fixtures::{bundle, with_fields};
 use dgate_tests::gateway::TestGateway;
@@ -9,8 +10,7 @@ use dgate_tests::process::Process;
 use dgate_tests::upstream::TestUpstream;
 use serde_json::{Value, json};
 use std::net::SocketAddr;
-use time::OffsetDateTime;
-use time::format_description::well_known::Rfc3339;
+use std::time::{Duration, UNIX_EPOCH};
 
 use super::handler_order::{empty_storage, read, send, stop_as_release_4_0};
 use super::{Storage, change_set, stop};
@@ -50,10 +50,6 @@ fn export(service: &TestUpstream) -> Value {
     bundle(all)
 }
 
-fn now_ms() -> i64 {
-    clock::now().unix_timestamp() * 1000
-}
-
 fn event(collection: &str, key: &str, id: &str, attempts: u32) -> Value {
     let data = json!({"id": id, "sender": "", "service": "builds", "url": "http://x.test/webhooks", "headers": [],
         "base64": "e30=", "receivedAt": 1000, "attempts": attempts, "lastError": "status 503"});
@@ -71,7 +67,7 @@ pub(super) fn events(later: i64) -> Vec<Value> {
 }
 
 pub(super) fn in_half_an_hour() -> i64 {
-    now_ms() + HALF_AN_HOUR_MS
+    clock::now().unix_timestamp() * 1000 + HALF_AN_HOUR_MS
 }
 
 fn with_documents(resources: Value, documents: Vec<Value>) -> Value {
@@ -119,8 +115,7 @@ pub(super) fn assert_kept_events(page: &Value, later: i64) {
         let found = messages.iter().find(|message| message["data"]["id"] == id);
         found.unwrap_or_else(|| panic!("{id}: {page}"))["delivery"].clone()
     };
-    let due = OffsetDateTime::from_unix_timestamp(later / 1000).unwrap();
-    let due = due.format(&Rfc3339).unwrap();
+    let due = rfc3339((UNIX_EPOCH + Duration::from_millis(later.unsigned_abs())).into());
     assert_eq!(
         delivery("later"),
         json!({"due": due, "attempts": 9, "error": "status 503"})
