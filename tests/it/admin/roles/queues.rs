@@ -27,7 +27,7 @@ async fn a_team_sees_no_problem_or_message_of_another_team() {
         let request = format!("GET document?namespace=blog&collection={collection}&state=dead");
         statuses.push(teams.call_as("shop", &request, Value::Null).await.status);
     }
-    assert_eq!(statuses, [404; 3]);
+    assert_eq!(statuses, [403; 3]);
 
     let request = "GET document?namespace=blog&collection=jobs&state=dead";
     let page = teams.assert_allowed("billing", request, Value::Null).await;
