@@ -9,6 +9,8 @@ type Recipe = [name: keyof typeof CREATORS, ...args: unknown[]];
 /** How to create an instance, and the values that `fill` then puts into it. */
 type Description = [recipe: Recipe, contents?: unknown[]];
 
+type Class = { [Symbol.hasInstance](value: unknown): boolean };
+
 const native = natives<{
   clone(value: unknown, ...functions: [typeof describe, typeof create, typeof fill]): unknown;
   serialize(value: unknown, limit: number, ...functions: [typeof describe]): Uint8Array | undefined;
@@ -27,7 +29,7 @@ const ERRORS = { Error, EvalError, RangeError, ReferenceError, SyntaxError, Type
 const OPAQUE = [Promise, WeakMap, WeakSet, WeakRef];
 
 /** Each class has a method that throws unless its receiver is a real instance, and a function that describes one. */
-const CLASSES: [Class: CallableFunction, probe: () => unknown, (value: never, probed: never) => unknown][] = [
+const CLASSES: [Class, () => unknown, (value: never, probed: never) => unknown][] = [
   [Date, Date.prototype.getTime, (_, time: number) => [["Date", time]]],
   [Map, Map.prototype.entries, (_, entries: Iterable<unknown[]>) => [["Map"], [...entries].flat()]],
   [Set, Set.prototype.values, (_, values: Iterable<unknown>) => [["Set"], [...values]]],
