@@ -355,16 +355,17 @@ async fn keeps_the_checks_of_release_4_0() {
 }
 
 #[tokio::test]
-async fn relay_keeps_its_schedule_until_the_last_member_of_release_4_0_is_upgraded() {
+async fn relay_keeps_its_schedule_until_the_last_member_is_upgraded() {
     let _addresses = StoredAddresses::reserve();
-    let unpacked = FORMAT_10.unpack();
+    // A stopped member of release 4.0 would block the creation of a relay, whose fields it may not know.
+    let unpacked = FORMAT_9.unpack();
     let start = |number: u8| {
         serve(
             &unpacked.path().join(format!("cluster/node{number}")),
             "data",
         )
     };
-    // Node 3 is stopped, so the member list still has its kinds of release 4.0.
+    // Node 3 is stopped, so the member list still has its older release.
     let nodes = [1, 2].map(start);
     poll_until(2 * DEADLINE, "a write", async || {
         accepts_a_write(&nodes[0]).await

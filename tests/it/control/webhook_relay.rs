@@ -1,5 +1,5 @@
 //! Tests that the `webhook-relay` of release 4.0 moves to a queue with all its events. `releases.rs`
-//! tests that in a cluster with a member of that release.
+//! tests that in a cluster with a member of an older release.
 
 use dgate_ledger::{Options, clock};
 use dgate_model::resource::rfc3339;
@@ -116,6 +116,7 @@ pub(super) fn assert_kept_events(page: &Value, later: i64) {
         found.unwrap_or_else(|| panic!("{id}: {page}"))["delivery"].clone()
     };
     let due = rfc3339((UNIX_EPOCH + Duration::from_millis(later.unsigned_abs())).into());
+    let due = due.replace(".000Z", "Z");
     assert_eq!(
         delivery("later"),
         json!({"due": due, "attempts": 9, "error": "status 503"})
@@ -160,8 +161,7 @@ async fn first_start_keeps_events_with_their_attempts_and_due_times() {
         assert_delivered(&service, &["due 3", "new 1"]).await;
         let counter = "/api/v1/document/default/webhook-relay-state/backlog";
         assert_eq!(gateway.admin("GET", counter, None).await.status, 404);
-        let status = read(&gateway, "status").await.to_string();
-        assert!(!status.contains("configuration file"), "{status}");
+        assert!(gateway.control().drift().is_empty());
 
         let revision = gateway.control().state().revision();
         stop(gateway);
@@ -277,6 +277,6 @@ async fn gateway_without_storage_gets_a_queue_that_is_not_durable() {
         assert_eq!(post_event(gateway.addr(), "new").await, 202);
         assert_delivered(&service, &["new 1"]).await;
         let status = gateway.call_api("GET", "status", None).await.text();
-        assert!(!status.contains("configuration file"), "{status}");
+        assert!(!status.contains("drift"), "{status}");
     }
 }
