@@ -138,11 +138,7 @@ impl Dispatcher {
                 return;
             }
             drop(existing);
-            let sleep = match control
-                .ledger
-                .log()
-                .map_or(Some(true), |log| log.leadership())
-            {
+            let sleep = match control.leadership() {
                 Some(true) => self.start_batches(&control),
                 Some(false) => MAX_SLEEP,
                 None => LEADER_PAUSE,

@@ -66,6 +66,7 @@ impl Control {
             .activity
             .lock()
             .retain(|key, _| is_queue(key));
+        let is_consuming = self.leadership() == Some(true);
         let mut consumed = None;
         let now = clock::now();
         let mut statuses = Vec::new();
@@ -84,11 +85,16 @@ impl Control {
                 backlog,
                 age: backlog.age(now),
                 max_messages: queue.max_messages(),
-                has_working_consumer: has_consumer && !activity.is_failing,
+                has_working_consumer: has_consumer && !(is_consuming && activity.is_failing),
                 activity,
             });
         }
         Ok(statuses)
+    }
+
+    /// Returns whether this node consumes, or `None` while its cluster has no leader.
+    fn leadership(&self) -> Option<bool> {
+        self.ledger.log().map_or(Some(true), |log| log.leadership())
     }
 
     #[cfg(feature = "js")]

@@ -140,7 +140,11 @@ impl Queues {
     /// Forgets all indexes, because a snapshot has replaced the store. The caller holds the ledger's
     /// lock.
     pub(super) fn reset(&self, applied: u64) {
-        self.indexes.lock().clear();
+        for (queue, loading) in self.indexes.lock().iter_mut() {
+            let expired = loading.index.expired;
+            *loading = LoadingIndex::new(queue);
+            loading.index.expired = expired;
+        }
         self.written.store(applied, SeqCst);
         self.durable.store(applied, SeqCst);
         self.wake_dispatcher();
