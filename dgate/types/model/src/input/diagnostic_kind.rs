@@ -40,6 +40,8 @@ const CODES: [(&str, DiagnosticKind); 7] = [
     ("side_door", DiagnosticKind::AuthBypass),
 ];
 
+// Needed by `dgate-api` and `dgate-cluster`.
+#[doc(hidden)]
 impl DiagnosticKind {
     /// The code that identifies this kind in the Admin API and between cluster nodes.
     pub fn code(&self) -> Option<&'static str> {
