@@ -54,7 +54,9 @@ impl DiagnosticKind {
         let known = CODES.into_iter().find(|(known, _)| *known == code);
         known.map(|(_, kind)| kind).unwrap_or_default()
     }
+}
 
+impl DiagnosticKind {
     /// Runs `redact` on an error's message. If that hides something, the missing resource is
     /// dropped, because its key could reveal the same.
     pub fn redact_message(&mut self, message: &mut String, redact: impl FnOnce(&mut String)) {
