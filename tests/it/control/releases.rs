@@ -171,7 +171,11 @@ async fn restores_backup_of_each_release() {
         if let Some(count) = release.backup_documents {
             export["documents"].as_array_mut().unwrap().truncate(count);
         }
-        assert_contains(&stable_export(&gateway).await, &export, "export");
+        assert_contains(
+            &stable_export(&gateway).await,
+            &without_relay(export),
+            "export",
+        );
         release.assert_serves_encrypted_values(&gateway).await;
     }
 }
@@ -355,9 +359,31 @@ async fn keeps_the_checks_of_release_4_0() {
 }
 
 #[tokio::test]
+async fn relay_of_release_3_5_keeps_its_waiting_event() {
+    let _addresses = StoredAddresses::reserve();
+    let unpacked = FORMAT_9.unpack();
+    let folder = unpacked.path().join("single");
+    for storage in ["data", "restored"] {
+        let gateway = serve(&folder, storage);
+        if storage == "restored" {
+            restore(&gateway, &folder, &[]);
+        }
+        let module = admin_get(&gateway, &format!("/api/v1/{}", relay::MODULE)).await;
+        assert_eq!(module["consumes"][0]["max_retries"], 35);
+        let messages = admin_get(&gateway, &format!("/api/v1/{}", relay::MESSAGES)).await;
+        let message = &messages["items"][0];
+        assert_eq!(message["data"]["id"], "first");
+        assert!(
+            message["delivery"]["attempts"].as_u64() >= Some(1),
+            "{message}"
+        );
+    }
+}
+
+#[tokio::test]
 async fn relay_keeps_its_schedule_until_the_last_member_is_upgraded() {
     let _addresses = StoredAddresses::reserve();
-    // A stopped member of release 4.0 would block the creation of a relay, whose fields it may not know.
+    // The archive of release 4.0 has no relay, and its stopped member would block a new one.
     let unpacked = FORMAT_9.unpack();
     let start = |number: u8| {
         serve(
@@ -372,20 +398,41 @@ async fn relay_keeps_its_schedule_until_the_last_member_is_upgraded() {
     })
     .await;
 
+    let apply = async |file: Value| {
+        let headers = [("x-dgate-key", ADMIN_KEY)];
+        let applied = call(
+            nodes[0].admin_addr(),
+            "POST",
+            "/api/v1/apply",
+            &headers,
+            Some(file),
+        )
+        .await;
+        assert_eq!(applied.status, 200, "{}", applied.text());
+    };
+    let messages = format!("/api/v1/{}&consistent=true", relay::MESSAGES);
+    let wait_for_messages = async |count: usize| {
+        poll_until(4 * DEADLINE, "the job", async || {
+            admin_get(&nodes[0], &messages).await["items"]
+                .as_array()
+                .map(Vec::len)
+                == Some(count)
+        })
+        .await;
+    };
+    // The archive has one event, whose service is down.
+    let repaired = TestUpstream::echo();
+    apply(relay::short_file(&repaired)).await;
+    wait_for_messages(0).await;
+    assert_eq!(
+        repaired.requests()[0].header("x-relay-event-id"),
+        Some("first")
+    );
+
     let service = TestUpstream::echo();
     let later = relay::in_half_an_hour();
-    let mut file = relay::short_file(&service);
-    file["documents"] = relay::events(later).into();
-    let headers = [("x-dgate-key", ADMIN_KEY)];
-    let applied = call(
-        nodes[0].admin_addr(),
-        "POST",
-        "/api/v1/apply",
-        &headers,
-        Some(file),
-    )
-    .await;
-    assert_eq!(applied.status, 200, "{}", applied.text());
+    apply(relay::short_file(&service)).await;
+    apply(json!({"documents": relay::events(later)})).await;
     let module = format!("/api/v1/{}?consistent=true", relay::MODULE);
     for (node, status) in nodes.iter().zip([202, 200]) {
         assert_eq!(
@@ -395,11 +442,7 @@ async fn relay_keeps_its_schedule_until_the_last_member_is_upgraded() {
         assert_eq!(relay::post_event(node.addr(), "before").await, status);
     }
     relay::assert_delivered(&service, &["before 1", "due 3"]).await;
-    let messages = format!("/api/v1/{}&consistent=true", relay::MESSAGES);
-    poll_until(DEADLINE, "the end of the job's run", async || {
-        admin_get(&nodes[0], &messages).await["items"][1].is_null()
-    })
-    .await;
+    wait_for_messages(1).await;
 
     let last = start(3);
     for node in nodes.iter().chain([&last]) {
@@ -530,7 +573,21 @@ async fn stable_export(gateway: &Process) -> Value {
             !collection.starts_with("webhook-relay")
         });
     }
-    export
+    without_relay(export)
+}
+
+/// Removes the module and the collections that the migration of the shipped webhook relay changes.
+fn without_relay(mut response: Value) -> Value {
+    let collections = ["queue", "dead", "replay"].map(|name| format!("webhook-relay-{name}"));
+    for list in ["modules", "collections", "items"] {
+        if let Some(Value::Array(items)) = response.get_mut(list) {
+            items.retain(|item| {
+                item["package"] != "dgate/webhook-relay"
+                    && !collections.iter().any(|name| item["name"] == *name)
+            });
+        }
+    }
+    response
 }
 
 async fn accepts_a_write(gateway: &Process) -> bool {
@@ -553,14 +610,15 @@ fn has_converged(status: &Value, node_count: usize) -> bool {
 
 /// Compares the Admin API's responses with the responses that the release gave.
 async fn assert_recorded_state(gateway: &Process, folder: &Path) {
-    let export = read_json(folder.join("export.json"));
+    let export = without_relay(read_json(folder.join("export.json")));
     assert_contains(&stable_export(gateway).await, &export, "export");
 
     // `answers.json` contains groups of responses, each of which maps a path to its response.
     let groups = read_json(folder.join("answers.json"));
     for responses in groups.as_object().unwrap().values() {
         for (path, recorded) in responses.as_object().unwrap() {
-            assert_contains(&admin_get(gateway, path).await, recorded, path);
+            let actual = without_relay(admin_get(gateway, path).await);
+            assert_contains(&actual, &without_relay(recorded.clone()), path);
         }
     }
 }

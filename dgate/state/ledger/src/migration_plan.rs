@@ -26,25 +26,19 @@ pub(super) fn plan(
         });
     }
     if migration.relay_documents.is_some() {
-        return plan::plan(current, entry, Deletions::Checked, has_documents);
+        let keys: Vec<Key> = entry.change.ops.iter().map(Op::key).collect();
+        let mut planned = plan::plan(current, entry, Deletions::Checked, has_documents)?;
+        if let Some(next) = &mut planned.next_state {
+            keep_last_edits(current, next, keys.iter());
+        }
+        return Ok(planned);
     }
     let (live, rollouts) = amended_resources(current, migration)?;
     let restore = |spec: &Spec| Op::Restore(Box::new(spec.clone()));
     entry.change.ops.extend(live.values().map(restore));
     let mut planned = plan::plan(current, entry, Deletions::Checked, has_documents)?;
     let next = planned.next_state.get_or_insert_with(|| current.clone());
-    // The resources still show their last edit, and preconditions on its revision still hold.
-    for key in live.keys() {
-        if let Some(before) = current.get(key).filter(|stored| stored.revision > 0)
-            && let Some(after) = next.get(key)
-        {
-            let mut stored = Stored::clone(after);
-            stored.revision = before.revision;
-            stored.updated_at = before.updated_at;
-            stored.updated_by.clone_from(&before.updated_by);
-            next.insert_stored(Arc::new(stored));
-        }
-    }
+    keep_last_edits(current, next, live.keys());
     for key in decode_keys(&migration.declared_orders)? {
         if next.record_declared_handler_order(&key) {
             planned.redeclared.push(key);
@@ -59,6 +53,21 @@ pub(super) fn plan(
         next.put_rollout(rollout);
     }
     Ok(planned)
+}
+
+/// Lets migrated resources show their last edit, so that preconditions on its revision still hold.
+fn keep_last_edits<'a>(current: &State, next: &mut State, keys: impl Iterator<Item = &'a Key>) {
+    for key in keys {
+        if let Some(before) = current.get(key).filter(|stored| stored.revision > 0)
+            && let Some(after) = next.get(key)
+        {
+            let mut stored = Stored::clone(after);
+            stored.revision = before.revision;
+            stored.updated_at = before.updated_at;
+            stored.updated_by.clone_from(&before.updated_by);
+            next.insert_stored(Arc::new(stored));
+        }
+    }
 }
 
 /// Returns the live resources that the migration may change, and all active rollouts, as they are

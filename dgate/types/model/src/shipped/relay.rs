@@ -33,7 +33,7 @@ const MAX_RETRY_DELAY: Duration = Duration::HOUR;
 /// The default of both `MAX_BACKLOG` and `MAX_DEAD_LETTERS`.
 const DEFAULT_CAPACITY: u64 = 10_000;
 
-pub(super) static SCHEDULED: ShippedPlugin = ShippedPlugin {
+pub(super) const SCHEDULED: ShippedPlugin = ShippedPlugin {
     name: "webhook-relay",
     source: include_str!("../../shipped/webhook-relay-4.0.ts"),
     manifest: include_str!("../../shipped/webhook-relay-4.0.json"),
