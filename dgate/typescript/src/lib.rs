@@ -138,15 +138,15 @@ pub fn needs_more_memory(source: &str, language: Language, bytes: usize) -> bool
 
 /// An upper bound for the number of tokens: each word and each punctuation character counts.
 fn max_token_count(source: &str) -> usize {
-    let mut count = 0;
-    let mut is_in_word = false;
-    for byte in source.bytes() {
-        let is_word = byte.is_ascii_alphanumeric() || byte == b'_';
-        let continues_word = is_word && is_in_word;
-        count += usize::from(!byte.is_ascii_whitespace() && !continues_word);
-        is_in_word = is_word;
-    }
-    count
+    // Each pair is judged on its own and without branches, so that the loop is vectorized.
+    let is_word = |byte: u8| byte.is_ascii_alphanumeric() | (byte == b'_');
+    let starts_token =
+        |(&before, &byte): (&u8, &u8)| (byte > b' ') & !(is_word(before) & is_word(byte));
+    let bytes = source.as_bytes();
+    let pairs = std::iter::zip(bytes, bytes.get(1..).unwrap_or_default());
+    1 + pairs
+        .map(|pair| usize::from(starts_token(pair)))
+        .sum::<usize>()
 }
 
 /// Lists a file's imports and types for the command line. The result is empty if the file is too

@@ -25,9 +25,9 @@ mod namespaces;
 mod open_admin;
 #[cfg(target_os = "linux")]
 mod power_loss;
+mod queues;
 #[cfg(target_os = "linux")]
 mod random_clocks;
-mod queues;
 mod recovery;
 mod require_auth;
 mod shared_state;

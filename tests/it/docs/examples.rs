@@ -14,7 +14,7 @@ use serde_json::{Value, json};
 use super::docs;
 
 /// The source for modules that are not part of an example.
-const STUB_MODULE: &str = "export const position = 'listed'; export function requestHandler(ctx) { return ctx.service ? ctx.next() : \"hello\" } export function scheduled() {} export function tokenCost() {}";
+const STUB_MODULE: &str = "export const position = 'listed'; export function requestHandler(ctx) { return ctx.service ? ctx.next() : \"hello\" } export function scheduled() {} export function queue() {} export function tokenCost() {}";
 
 /// An example that contains one of these strings is skipped, because it is for Prometheus or GitHub
 /// Actions, or uses a plugin that readers have to write.

@@ -44,8 +44,15 @@ pub(crate) fn find_undeclared<'a>(
     after: &'a HeaderMap,
     is_declared: impl Fn(&HeaderName) -> bool,
 ) -> Vec<&'a HeaderName> {
-    after
-        .keys()
+    // Most lines keep their place, and comparing them in order is cheaper than looking them up.
+    let mut earlier_lines = before.iter();
+    let moved = after
+        .iter()
+        .filter(|line| Some(*line) != earlier_lines.next());
+    let mut names: Vec<_> = moved.map(|(name, _)| name).collect();
+    names.dedup();
+    names
+        .into_iter()
         .filter(|name| !is_unchanged(before, after, name))
         .filter(|name| !is_never_identity_header(name) && !is_declared(name))
         .collect()

@@ -59,6 +59,23 @@ struct SourceMapJson {
     mappings: String,
 }
 
+impl SourceMapJson {
+    fn from_source(source: &str) -> Option<Self> {
+        let line = source.trim_end().rsplit('\n').next()?;
+        let (_, encoded) = line.strip_prefix(COMMENT)?.split_once(";base64,")?;
+        let json = BASE64_NOPAD.decode(encoded.trim_end_matches('=').as_bytes());
+        let map: Self = serde_json::from_slice(&json.ok()?).ok()?;
+        (map.sources.len() <= MAX_FILES).then_some(map)
+    }
+}
+
+/// Returns the files that a bundle was made from. This is much faster than decoding its map.
+pub fn file_names(source: &str) -> Vec<Box<str>> {
+    let urls = SourceMapJson::from_source(source).map(|map| map.sources);
+    let names = urls.iter().flatten().flatten().map(|url| file_name(url));
+    names.filter(|name| !name.is_empty()).collect()
+}
+
 /// An entry's generated line and column, its file, and its original line and column.
 type Numbers = [u32; 5];
 
@@ -123,13 +140,7 @@ impl Block {
 impl InlineMap {
     /// Decodes the map in the last line of a source.
     pub fn from_source(source: &str) -> Option<Self> {
-        let line = source.trim_end().rsplit('\n').next()?;
-        let (_, encoded) = line.strip_prefix(COMMENT)?.split_once(";base64,")?;
-        let json = BASE64_NOPAD.decode(encoded.trim_end_matches('=').as_bytes());
-        let map: SourceMapJson = serde_json::from_slice(&json.ok()?).ok()?;
-        if map.sources.len() > MAX_FILES {
-            return None;
-        }
+        let map = SourceMapJson::from_source(source)?;
         let entries = decode_mappings(&map.mappings, map.sources.len())?;
         if entries.is_empty() {
             return None;
@@ -176,12 +187,6 @@ impl InlineMap {
             && self
                 .entries_from(0)
                 .any(|entry| self.original_location(&entry) == Some((file, position)))
-    }
-
-    /// The files that the bundle was made from.
-    pub fn files(&self) -> impl Iterator<Item = &str> {
-        let names = self.files.iter().map(|name| &**name);
-        names.filter(|name| !name.is_empty())
     }
 
     /// Whether the bundle was made from this file.

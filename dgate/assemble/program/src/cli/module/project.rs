@@ -4,7 +4,6 @@
 //! The resources are the same as in `dgate dev`. The wrangler file's `main` entry point runs as the
 //! complete Worker, and any other module in the project inherits the Worker's `env`.
 
-use super::sources::uses_queues;
 use crate::cli::project::config_file;
 use dgate_cli::bundler;
 use dgate_cli::wrangler::{self, LocalProjects};
@@ -312,4 +311,14 @@ pub(super) fn describe(problems: &[Problem]) -> String {
 
 fn items_mut(list: &mut Value) -> impl Iterator<Item = &mut Value> {
     list.as_array_mut().into_iter().flatten()
+}
+
+/// Whether a bundle declares a queue, or has a module that needs one.
+pub(super) fn uses_queues(bundle: &Value) -> bool {
+    let items = |list: &str| bundle[list].as_array().into_iter().flatten();
+    let needs_queue = |module: &Value| {
+        let mut env = module["env"].as_object().into_iter().flatten();
+        module["consumes"].get(0).is_some() || env.any(|(_, value)| value.get("queue").is_some())
+    };
+    items("collections").any(|item| item["queue"] == true) || items("modules").any(needs_queue)
 }

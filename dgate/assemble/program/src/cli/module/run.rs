@@ -3,10 +3,11 @@
 use super::consumer::AuthenticateAs;
 use super::declaration::{self, Declaration, Origin, Overrides};
 use super::ignore_broken_pipe;
+use super::project::uses_queues;
 use super::project::{self, Projects};
 use super::secrets::{self, Secrets};
 use super::show::{SourceFiles, report};
-use super::sources::{apply, build_with_bundle, uses_queues};
+use super::sources::{apply, build_with_bundle};
 use crate::cli::print_error;
 use crate::start::{Builder, Isolation, demo};
 use bytes::Bytes;

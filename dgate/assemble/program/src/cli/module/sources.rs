@@ -162,16 +162,6 @@ impl Sources {
     }
 }
 
-/// Whether a bundle declares a queue, or has a module that needs one.
-pub(super) fn uses_queues(bundle: &Value) -> bool {
-    let items = |list: &str| bundle[list].as_array().into_iter().flatten();
-    let needs_queue = |module: &Value| {
-        let mut env = module["env"].as_object().into_iter().flatten();
-        module["consumes"].get(0).is_some() || env.any(|(_, value)| value.get("queue").is_some())
-    };
-    items("collections").any(|item| item["queue"] == true) || items("modules").any(needs_queue)
-}
-
 /// Builds a gateway from an in-memory bundle.
 pub(super) fn build_with_bundle(
     builder: Builder,

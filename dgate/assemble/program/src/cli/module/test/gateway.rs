@@ -3,9 +3,9 @@
 
 use super::jobs::GatewayJobs;
 use crate::cli::module::consumer::Consumer;
-use crate::cli::module::project::Projects;
+use crate::cli::module::project::{Projects, uses_queues};
 use crate::cli::module::show::report;
-use crate::cli::module::sources::{Sources, apply, build_with_bundle, uses_queues};
+use crate::cli::module::sources::{Sources, apply, build_with_bundle};
 use crate::cli::project::{DeclaredSource, declared_source};
 use crate::start::{Builder, Isolation};
 use async_trait::async_trait;
@@ -17,7 +17,7 @@ use dgate_gateway::Gateway;
 use dgate_js::testing::{BuiltGateway, GatewayPlan, Serve};
 use dgate_js::{DocumentStore, Inspector, ModuleFile};
 use dgate_model::config::{Config, Loaded, Node, PluginUse};
-use dgate_model::input::source_map::InlineMap;
+use dgate_model::input::source_map;
 use dgate_model::resource::{Key, Kind};
 use dgate_model::{resource, shipped};
 use parking_lot::Mutex;
@@ -120,10 +120,9 @@ impl LoadedModules {
             inspector.add_file(name, source, path);
         }
         self.paths.lock().insert(name.to_owned(), path.to_owned());
-        let map = InlineMap::from_source(source);
-        let bundled = map.iter().flat_map(InlineMap::files);
+        let bundled = source_map::file_names(source).into_iter();
         let bundled = bundled.filter(|file| !file.contains("node_modules/"));
-        let inputs = bundled.map(|file| path.with_file_name(file));
+        let inputs = bundled.map(|file| path.with_file_name(&*file));
         let inputs = inputs.chain([path.to_owned()]);
         self.inputs
             .lock()
