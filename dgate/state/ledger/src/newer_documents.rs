@@ -157,26 +157,32 @@ impl RestoreRules {
         Ok(deletion.filter(|_| counts.are_kept))
     }
 
-    /// Whether a restore must leave out a message of its backup, because this gateway has it or has
-    /// had it.
+    /// Whether a restore must leave out a message of its backup, because this gateway has it or may
+    /// have consumed it. The second case counts as a kept deletion in `newer`.
     pub(super) fn skips_message(
         &self,
         ledger: &Ledger,
         key: &Key,
         now: OffsetDateTime,
+        newer: &mut NewerByCollection,
     ) -> Result<bool, LedgerError> {
         if self.overwrites(key) {
             return Ok(false);
         }
-        if ledger.live_record(key, now)?.is_some() || ledger.deletion_record(key, now)?.is_some() {
+        if ledger.live_record(key, now)?.is_some() {
             return Ok(true);
         }
         let span = ledger.live_record(&DeletionSpan::record_key(key), now)?;
-        Ok(
-            span.is_some_and(|span| {
+        let is_consumed = ledger.deletion_record(key, now)?.is_some()
+            || span.is_some_and(|span| {
                 DeletionSpan::from_record(&span).contains(self.written_at(key))
-            }),
-        )
+            });
+        if is_consumed {
+            let counts = newer.entry(collection_of(key)).or_default();
+            counts.are_kept = true;
+            counts.deletions += 1;
+        }
+        Ok(is_consumed)
     }
 
     /// Whether `overwrite` names the document or its collection.

@@ -139,6 +139,8 @@ async fn rejects_bad_messages_and_stores_nothing() {
             env.JOBS.send(1, { delaySeconds: "5" }),
             env.JOBS.send(1, { contentType: "text" }),
             env.JOBS.send(1, { contentType: "xml" }),
+            env.JOBS.send("text", { contentType: "bytes" }),
+            env.JOBS.send(1n),
             env.JOBS.sendBatch([]),
             env.JOBS.sendBatch([good, { body: JSON.parse("[".repeat(200) + "]".repeat(200)) }]),
             orders.send(1),
@@ -152,7 +154,7 @@ async fn rejects_bad_messages_and_stores_nothing() {
             orders.delete("a", { if_version: 1, send: [{ queue: "jobs", body: 1 }] }),
         ].map(codeOf));"#;
     let expected = [
-        ["invalid"; 10].as_slice(),
+        ["invalid"; 12].as_slice(),
         &["too_large"; 4],
         &["not_found", "forbidden", "conflict"],
     ]
@@ -316,7 +318,7 @@ async fn queue_without_storage_must_say_that_it_is_not_durable() {
     );
 }
 
-fn run_with_backup(gateway: &Process, command: &str, backup: &Process, options: &[&str]) {
+fn run_with_backup(gateway: &Process, command: &str, backup: &Process, options: &[&str]) -> String {
     backup.dir().write("passphrase", "correct horse battery");
     let admin = format!("--admin=http://{}", gateway.admin_addr());
     let arguments = [
@@ -331,6 +333,7 @@ fn run_with_backup(gateway: &Process, command: &str, backup: &Process, options: 
     .concat();
     let output = backup.dir().run(&arguments);
     assert_eq!(output.code, Some(0), "{output:?}");
+    output.stderr
 }
 
 #[tokio::test]
@@ -360,7 +363,8 @@ async fn restore_brings_only_the_messages_that_a_gateway_has_never_had() {
                 .status,
             204
         );
-        run_with_backup(gateway, "restore", &old, &[]);
+        let warnings = run_with_backup(gateway, "restore", &old, &[]);
+        assert!(warnings.contains("default/jobs"), "{warnings}");
         assert_eq!(data(gateway, "jobs").await, json!(["dead"]));
         run_with_backup(gateway, "restore", &old, &["--overwrite", "default/jobs"]);
         assert_eq!(data(gateway, "jobs").await, json!(["dead", "ready"]));

@@ -3,6 +3,7 @@
 
 use super::QueueCommand;
 use crate::admission::document;
+use crate::newer_documents::collection_of;
 use crate::{Command, Entry, Ledger, Rejection};
 use dgate_model::config::{Diagnostic, Span};
 use dgate_model::resource::{Key, Kind};
@@ -47,6 +48,12 @@ impl Ledger {
                 let queue = Key::new(Kind::Collection, &**namespace, &*message.queue);
                 ids.entry(queue).or_default().push(&message.id);
             }
+        }
+        if let Command::Increment(counter) = &entry.command {
+            let (key, _) = &**counter;
+            ids.entry(collection_of(key))
+                .or_default()
+                .push(key.place().1);
         }
         for (queue, ids) in ids {
             let Some(limit) = state.queue(&queue).map(|queue| queue.max_messages()) else {

@@ -3,7 +3,7 @@
 use super::*;
 use crate::{ChangeSet, Codec, Command, Entry, Options, Rejection, clock};
 use dgate_model::config::Node;
-use dgate_model::resource::read_bundle;
+use dgate_model::resource::{Increment, read_bundle, rfc3339};
 use dgate_store::{MemoryStore, Store};
 use serde_json::{Value, json};
 use std::collections::HashSet;
@@ -328,4 +328,27 @@ fn only_an_empty_collection_changes_whether_it_is_a_queue() {
             .to_string()
             .contains("is not empty")
     );
+}
+
+#[test]
+fn postponed_message_starts_its_ttl_later() {
+    let mut gateway = Gateway::new(json!({"ttl": "1h"}));
+    let [expires_at, due] = [1, 5].map(|hours| rfc3339(gateway.now + HOUR * hours));
+    let message = json!({"namespace": "n", "collection": "jobs", "id": "a", "data": 1, "expires_at": expires_at, "delivery": {"due": due}});
+    gateway.apply(&json!({"documents": [message]})).unwrap();
+    gateway.now += HOUR * 5;
+    assert_eq!(gateway.due_ids(), ["a"]);
+}
+
+#[test]
+fn increment_obeys_the_limit() {
+    let gateway = Gateway::new(json!({"max_messages": 1}));
+    gateway.send(&["a"], Duration::ZERO).unwrap();
+    let counter = (Key::document("n", "jobs", "b"), Increment::default());
+    let command = Command::Increment(Box::new(counter));
+    let entry = Entry::with_command(command, ChangeSet::default(), Options::default());
+    assert!(matches!(
+        gateway.commit(entry),
+        Err(Rejection::QueueFull { .. })
+    ));
 }

@@ -78,9 +78,15 @@ impl Writes<'_> {
         }
         let due = delivery.and_then(|delivery| delivery.due);
         let start = due.map_or(self.entry.at, |due| due.max(self.entry.at));
-        document
-            .expires_at
-            .or_else(|| start.checked_add(ttl?.try_into().ok()?))
+        let from_ttl = ttl.and_then(|ttl| start.checked_add(ttl.try_into().ok()?));
+        // A message that is postponed past its expiry has not started its `ttl` yet.
+        let is_postponed = due.is_some()
+            && delivery.is_some_and(|delivery| delivery.attempts == 0)
+            && document.expires_at <= due;
+        if is_postponed {
+            return from_ttl.or(document.expires_at);
+        }
+        document.expires_at.or(from_ttl)
     }
 
     pub(super) fn apply_queue_command(&mut self, command: &QueueCommand) -> Result<(), Rejection> {

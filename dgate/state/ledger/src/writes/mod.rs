@@ -194,7 +194,8 @@ impl<'a> Writes<'a> {
             return Ok(false);
         };
         if self.is_message(key) {
-            return Ok(rules.skips_message(self.ledger, key, self.entry.at)?);
+            let counts = &mut self.written.newer_changes;
+            return Ok(rules.skips_message(self.ledger, key, self.entry.at, counts)?);
         }
         let is_protected = keeps_newer(self.state, key);
         let counts = &mut self.written.newer_changes;

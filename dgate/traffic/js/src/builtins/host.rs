@@ -161,6 +161,9 @@ fn background_ended<'js>(
     };
     call.module
         .log_uncaught(&exchange, level, &format!("{work}: {text}"));
+    if !is_stream {
+        call.rejected_work.get_or_init(|| Box::new(thrown));
+    }
     Ok(())
 }
 

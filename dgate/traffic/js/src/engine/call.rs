@@ -61,6 +61,8 @@ pub(crate) struct Call {
     fetches: AtomicU32,
     /// The first limit that was exceeded, which ends the invocation and all its operations.
     pub(crate) exceeded: OnceLock<Limit>,
+    /// The first rejection of work that was passed to `waitUntil`.
+    pub(crate) rejected_work: OnceLock<Box<Thrown>>,
     /// The stack trace where the CPU limit interrupted the code. Unavailable inside a promise job,
     /// such as after an `await`.
     pub(crate) interrupted: OnceLock<String>,
@@ -193,6 +195,7 @@ impl Call {
             waits: WaitCounts::default(),
             fetches: AtomicU32::new(0),
             exceeded: OnceLock::new(),
+            rejected_work: OnceLock::new(),
             interrupted: OnceLock::new(),
             closed: AtomicBool::new(false),
             bodies: CallBodies::default(),

@@ -8,7 +8,7 @@ use crate::bridge::context::Context;
 use crate::bridge::env;
 use crate::engine::call::{Call, ExchangeRef};
 use crate::engine::code::Hook;
-use crate::engine::failure::Failure;
+use crate::engine::failure::{Failure, Thrown};
 use crate::engine::invoke::Invoke;
 use crate::engine::json;
 use crate::engine::module_info::ModuleInfo;
@@ -129,23 +129,33 @@ impl JsModule {
         );
         let started_at = std::time::Instant::now();
         let result = call_handler(engine, call.clone(), json, decisions.clone()).await;
-        meta.metrics
-            .record_run(Hook::Queue, result.is_ok(), started_at.elapsed());
-        let default = match result {
-            Ok(()) => Decision::Acknowledge,
+        let error = match &result {
+            // The engine has reported this rejection.
+            Ok(()) => call.rejected_work.get().map(|thrown| describe(thrown)),
             Err(failure) => {
-                call.report_failure(Hook::Queue.name(), &failure);
-                let error = describe(&call, &failure);
-                Decision::Retry { error, delay: None }
+                call.report_failure(Hook::Queue.name(), failure);
+                Some(match failure {
+                    Failure::Thrown(thrown) => describe(thrown),
+                    other => meta.explain(other),
+                })
             }
         };
-        let decisions = decisions.iter().map(|decision| match decision.get() {
-            Some(Decision::Retry { error, delay }) => Decision::Retry {
-                error: meta.env.redact_for(&call.exchange(), error).into_owned(),
-                delay: *delay,
-            },
-            decided => decided.unwrap_or(&default).clone(),
+        meta.metrics
+            .record_run(Hook::Queue, error.is_none(), started_at.elapsed());
+        let default = error.map_or(Decision::Acknowledge, |error| Decision::Retry {
+            error,
+            delay: None,
         });
+        let decisions = decisions
+            .iter()
+            .map(|decision| match decision.get().unwrap_or(&default) {
+                // The error is stored with the message, where more people can read it.
+                Decision::Retry { error, delay } => Decision::Retry {
+                    error: meta.env.redact_for(&call.exchange(), error).into_owned(),
+                    delay: *delay,
+                },
+                Decision::Acknowledge => Decision::Acknowledge,
+            });
         Ok(decisions.collect())
     }
 }
@@ -161,17 +171,11 @@ fn with_batch_limits(module: &ModuleInfo, size: u32) -> ModuleInfo {
     module
 }
 
-/// Returns a failure's message without secrets, because it is stored with the messages.
-fn describe(call: &Call, failure: &Failure) -> String {
-    let message = match failure {
-        Failure::Thrown(thrown) if thrown.name.is_empty() => thrown.message.clone(),
-        Failure::Thrown(thrown) => format!("{}: {}", thrown.name, thrown.message),
-        other => call.module.explain(other),
-    };
-    call.module
-        .env
-        .redact_for(&call.exchange(), &message)
-        .into_owned()
+fn describe(thrown: &Thrown) -> String {
+    if thrown.name.is_empty() {
+        return thrown.message.clone();
+    }
+    format!("{}: {}", thrown.name, thrown.message)
 }
 
 async fn call_handler(

@@ -45,7 +45,7 @@ pub(super) async fn send(
         return Ok((response, None));
     }
     // The request is complete when its response body is dropped, as a server would drop it.
-    let mut switching = Response::new(std::mem::replace(response.body_mut(), Body::default()));
+    let mut switching = Response::new(std::mem::take(response.body_mut()));
     *switching.status_mut() = StatusCode::SWITCHING_PROTOCOLS;
     let _ = reply.send(switching);
     let mut head = Vec::new();

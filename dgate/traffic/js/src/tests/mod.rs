@@ -18,7 +18,7 @@ use dgate_model::resource::{Language, Module, ModuleLimits, Permissions};
 use http_body_util::BodyExt;
 
 /// A module with high limits and no permissions.
-fn module(source: impl Into<String>) -> Module {
+fn module(source: impl Into<std::sync::Arc<str>>) -> Module {
     let mut module = Module::new("default", "test", Language::JavaScript, source);
     module.limits = ModuleLimits::default();
     module.limits.cpu = Some(dgate_core::units::Duration::from_secs(60));

@@ -11,8 +11,8 @@ interface Wrapper {
   json?: unknown;
 }
 
-/** More bytes than this exceed the size of a document in base64. */
-const MAX_BYTES = 768 * 1024;
+/** In base64 and with their wrapper, these bytes still fit in a document. */
+const MAX_BYTES = 767 * 1024;
 
 const clones = () => load<typeof import("dgate:web/clone")>("dgate:web/clone");
 
@@ -24,6 +24,16 @@ export function refusal(code: "invalid" | "too_large", message: string): Error {
 /** Returns the JSON of a body's document. */
 export function encodeBody(body: unknown, contentType: ContentType = "json"): string {
   if (body === undefined) throw refusal("invalid", "a message needs a body");
+  try {
+    return encodeAs(contentType, body);
+  } catch (error) {
+    if (error instanceof Error && !("outcome" in error))
+      throw refusal("invalid", `the body cannot be sent: ${error.message}`);
+    throw error;
+  }
+}
+
+function encodeAs(contentType: ContentType, body: unknown): string {
   switch (contentType) {
     case "json":
       return encodeJson(body);
