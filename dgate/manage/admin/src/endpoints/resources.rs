@@ -78,7 +78,7 @@ pub(super) fn not_found_error(key: &Key) -> ApiError {
 /// A stored resource or document.
 enum StoredItem {
     Resource(Arc<Stored>),
-    Document(StoredDocument),
+    Document(Box<StoredDocument>),
 }
 
 impl StoredItem {
@@ -87,7 +87,7 @@ impl StoredItem {
         let ledger = shared.gateway.control().ledger();
         Ok(match key.kind {
             // Reading a single document is fast enough to do on the async runtime.
-            Kind::Document => ledger.document(key)?.map(Self::Document),
+            Kind::Document => ledger.document(key)?.map(Box::new).map(Self::Document),
             _ => state.get(key).cloned().map(Self::Resource),
         })
     }
@@ -95,7 +95,7 @@ impl StoredItem {
     /// The resource after a write.
     fn after_write(applied: &Applied, key: &Key) -> Option<Self> {
         match key.kind {
-            Kind::Document => applied.document.clone().map(Self::Document),
+            Kind::Document => applied.document.clone().map(Box::new).map(Self::Document),
             _ => applied.state.get(key).cloned().map(Self::Resource),
         }
     }

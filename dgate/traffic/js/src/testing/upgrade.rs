@@ -4,7 +4,7 @@
 //! handshake on an in-memory connection, and that connection becomes the WebSocket's.
 
 use super::Serve;
-use dgate_core::{Body, Request, Response};
+use dgate_core::{Request, Response};
 use http::StatusCode;
 use hyper::body::Incoming;
 use hyper::server::conn::http1;
