@@ -15,7 +15,7 @@ pub trait CodeStore: Send + Sync {
     /// Whether there is an entry, which [`get`](Self::get) may still find to be damaged.
     fn contains(&self, key: &CodeKey) -> bool;
 
-    /// Stores `code` if there is room. To make room, it removes the entries that `keys_in_use` does
-    /// not return.
+    /// Stores `code` if there is room. From time to time, this removes the entries that
+    /// `keys_in_use` does not return.
     fn put(&self, key: &CodeKey, code: &[u8], keys_in_use: &dyn Fn() -> Vec<CodeKey>);
 }

@@ -31,6 +31,9 @@ const SUFFIX: &str = ".dgate-code";
 /// The maximum disk space of all files.
 const MAX_BYTES: u64 = 256 << 20;
 
+/// Unused files are removed whenever the cache has grown by this much.
+const GROWTH_BETWEEN_SWEEPS: u64 = 8 << 20;
+
 /// A file is written only if this much space stays free, which is more than the store keeps free.
 const MIN_FREE_BYTES: u64 = 128 << 20;
 
@@ -43,8 +46,15 @@ pub struct CompiledFiles {
     name_key: MasterKey,
     aead: LessSafeKey,
     max_bytes: u64,
+    usage: Mutex<Usage>,
+}
+
+#[derive(Default)]
+struct Usage {
     /// An upper bound of the files' disk space.
-    used_bytes: Mutex<u64>,
+    bytes: u64,
+    /// The same after the last sweep.
+    swept_bytes: u64,
 }
 
 impl CompiledFiles {
@@ -63,14 +73,21 @@ impl CompiledFiles {
             name_key: Zeroizing::new(derive(&key, "name")),
             aead: aead(&Zeroizing::new(derive(&key, "content"))[..])?,
             max_bytes: MAX_BYTES,
-            used_bytes: Mutex::new(0),
+            usage: Mutex::default(),
         })
     }
 
     /// Removes the files of other builds and earlier storage keys, and measures the others.
     pub fn remove_foreign_files(&self) {
-        let is_own = |name: &str| name.starts_with(&self.key_id);
-        *self.used_bytes.lock() = retain(&self.storage, is_own).kept_bytes;
+        *self.usage.lock() = self.sweep(|name| name.starts_with(&self.key_id));
+    }
+
+    fn sweep(&self, is_kept: impl Fn(&str) -> bool) -> Usage {
+        let bytes = retain(&self.storage, is_kept).kept_bytes;
+        Usage {
+            bytes,
+            swept_bytes: bytes,
+        }
     }
 
     fn name(&self, key: &CodeKey) -> String {
@@ -84,17 +101,20 @@ impl CompiledFiles {
 
     /// Adds `bytes` to the used space, unless they do not fit even without the unused files.
     fn reserve(&self, bytes: u64, keys_in_use: &dyn Fn() -> Vec<CodeKey>) -> io::Result<()> {
-        let mut used = self.used_bytes.lock();
-        if *used + bytes > self.max_bytes {
+        let mut usage = self.usage.lock();
+        let next_sweep = self
+            .max_bytes
+            .min(usage.swept_bytes + GROWTH_BETWEEN_SWEEPS);
+        if usage.bytes + bytes > next_sweep {
             let names: HashSet<_> = keys_in_use().iter().map(|key| self.name(key)).collect();
-            *used = retain(&self.storage, |name| names.contains(name)).kept_bytes;
+            *usage = self.sweep(|name| names.contains(name));
         }
         let disk = rustix::fs::statvfs(&self.storage)?;
         let free = disk.f_bavail.saturating_mul(disk.f_frsize);
-        if *used + bytes > self.max_bytes || free < bytes + MIN_FREE_BYTES {
+        if usage.bytes + bytes > self.max_bytes || free < bytes + MIN_FREE_BYTES {
             return Err(io::ErrorKind::StorageFull.into());
         }
-        *used += bytes;
+        usage.bytes += bytes;
         Ok(())
     }
 
@@ -275,6 +295,17 @@ mod tests {
 
         files.put(&KEYS[1], CODE, &|| KEYS.to_vec());
         assert_eq!(KEYS.map(|key| files.contains(&key)), [true, false, true]);
+    }
+
+    #[test]
+    fn does_not_grow_with_replaced_code() {
+        let storage = tempfile::tempdir().unwrap();
+        let files = open(storage.path(), &Sealer::random(), "a");
+        let code = vec![0; GROWTH_BETWEEN_SWEEPS as usize / 2];
+        for key in &KEYS {
+            files.put(key, &code, &|| vec![*key]);
+        }
+        assert_eq!(KEYS.map(|key| files.contains(&key)), [false, false, true]);
     }
 
     #[test]

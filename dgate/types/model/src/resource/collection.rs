@@ -129,13 +129,17 @@ impl Collection {
             let detail = "must be at least 1ms: omit it if documents do not expire";
             found.push(field_error(node, prefix, "ttl", detail));
         }
-        for field in ["max_messages", "durable"] {
-            if !self.queue && node.get(field).is_some() {
+        let queue_fields = [
+            ("max_messages", self.max_messages.is_some()),
+            ("durable", self.durable.is_some()),
+        ];
+        for (field, is_set) in queue_fields {
+            if is_set && !self.queue {
                 let detail = "applies only to a queue: add `queue: true`, or remove this field";
                 found.push(field_error(node, prefix, field, detail));
             }
         }
-        if self.queue && node.get("on_restore").is_some() {
+        if self.queue && self.on_restore != OnRestore::default() {
             let detail =
                 "does not apply to a queue, whose messages a restore always keeps: remove it";
             found.push(field_error(node, prefix, "on_restore", detail));
