@@ -152,6 +152,15 @@ fn complete_config(fragment: Value) -> Value {
         .filter(|value| value.is_object())
     {
         add_implied_resources(resources);
+        // `build` removes the storage, which a durable queue needs.
+        let collections = resources
+            .get_mut("collections")
+            .and_then(Value::as_array_mut);
+        for collection in collections.into_iter().flatten() {
+            if collection["queue"] == true {
+                collection["durable"] = false.into();
+            }
+        }
     }
     config
 }

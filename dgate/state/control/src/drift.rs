@@ -7,8 +7,8 @@
 use super::file_resource::{FileResource, list_for_log, put_spec};
 use super::{Control, Op};
 use dgate_model::problem::Warning;
+use dgate_model::relay;
 use dgate_model::resource::{Key, Kind, Spec, State, Stored};
-use dgate_model::shipped::relay;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 

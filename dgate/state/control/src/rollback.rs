@@ -8,8 +8,8 @@ use super::paired_secrets::{self, PairedSecret, Restored};
 use super::{Applied, ChangeSet, Control, Op, Options, Rejection};
 use dgate_ledger::{MigrationStep, Ownership};
 use dgate_model::problem::Warning;
+use dgate_model::relay;
 use dgate_model::resource::{Key, Kind, Spec, State, Stored};
-use dgate_model::shipped::relay;
 use std::collections::BTreeSet;
 
 /// Maximum number of attempts if other writers change the state at the same time.

@@ -6,7 +6,7 @@
 //! deletions that follow it.
 
 use super::command::{Action, Command, RolloutCommand};
-use super::queues::QueueCommand;
+use super::queue_command::QueueCommand;
 use super::{Entry, Ledger, Op, Rejection};
 use dgate_model::resource::{Document, Key, Spec, is_plugin_record};
 use dgate_store::{Priority, StoreError};

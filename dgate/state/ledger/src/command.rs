@@ -3,7 +3,7 @@
 
 use super::file::FileDeclarations;
 use super::migration::{Migration, MigrationStep};
-use super::queues::QueueCommand;
+use super::queue_command::QueueCommand;
 use dgate_model::resource::rollout::Settings;
 use dgate_model::resource::{Increment, Key};
 use serde::{Deserialize, Serialize};

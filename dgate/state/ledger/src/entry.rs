@@ -9,7 +9,7 @@ use super::command::{Command, RolloutCommand};
 use super::file::FileDeclarations;
 use super::layout::encode_key;
 use super::migration::{Migration, MigrationStep};
-use super::queues::QueueCommand;
+use super::queue_command::QueueCommand;
 use super::{Unreadable, layout};
 use dgate_model::config::Node;
 use dgate_model::resource::{FileDigest, Increment, Key, Kind, Ownership, Spec};

@@ -88,7 +88,10 @@ pub const INVENTORY: &[(Item, BackupPolicy)] = &[
     (Field("values"), BackedUp),
     (Field("expires_at"), BackedUp),
     (Field("delivery"), BackedUp),
-    (Field("is_restored_message"), Rebuilt),
+    (
+        Field("is_restored_message"),
+        Excluded("a restore marks every message that it writes"),
+    ),
     (Field("owner"), BackedUp),
     (Field("file"), BackedUp),
     (Field("revision"), HISTORY),

@@ -64,6 +64,8 @@ mod pages;
 pub mod pieces;
 mod plan;
 mod plugin_records;
+mod queue_admission;
+mod queue_command;
 pub mod queues;
 mod record;
 mod referrers;

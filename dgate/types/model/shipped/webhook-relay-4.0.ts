@@ -1,4 +1,4 @@
-// The relay of release 4.0, which runs until `shipped/relay.rs` has migrated its module. Do not change how it stores
+// The relay of release 4.0, which runs until the gateway has migrated its module. Do not change how it stores
 // events, because cluster members of that release share them.
 //
 // There are no transactions, so an event is always written to its new location before it is deleted from the old one.

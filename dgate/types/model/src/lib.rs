@@ -14,7 +14,8 @@
 //! - `config/joined` merges the files and overlays given on the command line, and then substitutes
 //!   variables. Lines are numbered across all files, so a position also identifies the file.
 //!   Documents remain JSON strings to save memory.
-//! - `shipped` contains the TypeScript plugins that are part of the binary.
+//! - `shipped` contains the TypeScript plugins that are part of the binary. `relay` converts the
+//!   `webhook-relay` of release 4.0.
 //! - `code_store`, `problem`, `rollout_stats` and `tls` are types that crates exchange without
 //!   depending on each other.
 //! - `worker` paces a worker's expensive work, and measures the work that it offloads.
@@ -30,6 +31,7 @@ pub mod config;
 pub mod file_version;
 pub mod input;
 pub mod problem;
+pub mod relay;
 pub mod resource;
 pub mod rollout_stats;
 pub mod shipped;

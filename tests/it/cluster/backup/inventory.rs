@@ -215,9 +215,13 @@ async fn store_one_item_of_every_kind(node: &Process) {
         "secrets": [{"name": "token", "data": "hush"}],
         "consumers": [{"name": "partner"}],
         "modules": [{"name": "m", "source": "export const requestHandler = () => new Response('');"}],
+        "collections": [{"name": "q", "queue": true}],
         "documents": [{"collection": "c", "id": "owned", "data": 2, "expires_at": "2099-01-01T00:00:00Z"}],
     });
     admin_ok(node, "POST", "apply?owner=shop", Some(files)).await;
+    let dead_letter =
+        json!({"data": 3, "delivery": {"attempts": 2, "error": "down", "dead": true}});
+    put_ok(node, "document/default/q/dead", dead_letter).await;
 
     // A manual change to an owned resource, a rollout, a cache purge, and all plugin records.
     admin_ok(

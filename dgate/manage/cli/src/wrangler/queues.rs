@@ -1,9 +1,7 @@
 //! Translates wrangler's `queues`: producers become bindings, and consumers become the module's
 //! `consumes`. Omitted settings get Cloudflare's defaults where DGate's differ.
 
-use super::file::WranglerFile;
 use super::names;
-use dgate_model::config::Problem;
 use dgate_model::resource::queue::MAX_BATCH_MESSAGES;
 use schemars::JsonSchema;
 use serde::Deserialize;
@@ -68,19 +66,17 @@ impl Queues {
         });
         produced.chain(consumed).map(|name| names::queue(name))
     }
-}
 
-/// Returns the module's `consumes`.
-pub(super) fn consumes(file: &WranglerFile) -> Result<Vec<Json>, Vec<Problem>> {
-    let mut entries = Vec::new();
-    for (at, consumer) in file.settings.queues.consumers.iter().enumerate() {
-        if consumer.kind.as_ref().is_some_and(|kind| kind != "worker") {
-            let detail = "DGate does not support pull consumers: remove `type` and export a `queue` handler, or remove this consumer";
-            return Err(file.error(&format!("/queues/consumers/{at}/type"), detail));
-        }
-        entries.push(consumer.to_entry());
+    /// Returns the position of the first consumer that is not a Worker.
+    pub(super) fn pull_consumer(&self) -> Option<usize> {
+        let mut kinds = self.consumers.iter().map(|consumer| &consumer.kind);
+        kinds.position(|kind| kind.as_ref().is_some_and(|kind| kind != "worker"))
     }
-    Ok(entries)
+
+    /// Returns the module's `consumes`.
+    pub(super) fn consumes(&self) -> Vec<Json> {
+        self.consumers.iter().map(Consumer::to_entry).collect()
+    }
 }
 
 impl Consumer {

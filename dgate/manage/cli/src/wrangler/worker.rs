@@ -2,7 +2,7 @@
 
 use super::bindings::{Bindings, bound_to};
 use super::file::WranglerFile;
-use super::{build, cron, names, queues, scripts};
+use super::{build, cron, names, scripts};
 use crate::bundler::Entry;
 use dgate_model::config::Problem;
 use dgate_model::resource::Cron;
@@ -47,7 +47,7 @@ impl Worker {
         let mut worker = Self::without_code(folder, environment)?;
         worker.main = find_entry_point(&worker.file)?;
         worker.schedule = translate_schedule(&worker.file)?;
-        worker.consumes = queues::consumes(&worker.file)?;
+        worker.consumes = translate_consumers(&worker.file)?;
         worker.assets = translate_assets(&worker.file)?;
         worker.bundle()?;
         worker.add_version();
@@ -221,6 +221,15 @@ fn find_entry_point(file: &WranglerFile) -> Result<Option<PathBuf>, Vec<Problem>
         )),
         _ => Ok(Some(path)),
     }
+}
+
+fn translate_consumers(file: &WranglerFile) -> Result<Vec<Json>, Vec<Problem>> {
+    let queues = &file.settings.queues;
+    if let Some(at) = queues.pull_consumer() {
+        let detail = "DGate does not support pull consumers: remove `type` and export a `queue` handler, or remove this consumer";
+        return Err(file.error(&format!("/queues/consumers/{at}/type"), detail));
+    }
+    Ok(queues.consumes())
 }
 
 fn translate_schedule(file: &WranglerFile) -> Result<Vec<String>, Vec<Problem>> {

@@ -6,8 +6,8 @@
 
 use crate::{Control, Op, Rejection, clock};
 use dgate_ledger::{Command, Entry};
+use dgate_model::relay::{self, Message, QUEUE, RETIRED, collection_key};
 use dgate_model::resource::{Key, Kind, Module, Spec, State};
-use dgate_model::shipped::relay::{self, Message, QUEUE, RETIRED, collection_key};
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
@@ -30,7 +30,7 @@ impl Control {
             for spec in specs_mut(&mut entry.change.ops) {
                 relay::conform_queue(spec, &module, &state, lacks_storage);
             }
-            if relay::is_scheduled(&module) {
+            if module.is_scheduled_relay() {
                 keep_retired_collections(entry, &state, &module);
             } else {
                 convert_events(entry, &state, &namespace);
@@ -43,7 +43,7 @@ impl Control {
     pub(crate) fn conform_documents_to_relays(&self, entry: &mut Entry) {
         for namespace in affected_namespaces(entry) {
             let state = self.committed();
-            if relay::stored_in(&state, &namespace).any(|module| !relay::is_scheduled(module)) {
+            if relay::stored_in(&state, &namespace).any(|module| !module.is_scheduled_relay()) {
                 convert_events(entry, &state, &namespace);
             }
         }

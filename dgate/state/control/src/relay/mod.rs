@@ -1,4 +1,4 @@
-//! Migrates the `webhook-relay` of release 4.0 to a queue. [`dgate_model::shipped::relay`] describes
+//! Migrates the `webhook-relay` of release 4.0 to a queue. [`dgate_model::relay`] describes
 //! both forms, and `input` converts changes to the form that their namespace has.
 //!
 //! A relay is migrated at startup, after the last member's upgrade, and after any change that leaves
@@ -9,8 +9,8 @@ mod input;
 
 use super::{ChangeSet, Control, DocumentQuery, Op, Options, Rejection};
 use dgate_ledger::{Command, Entry, Migration};
-use dgate_model::resource::{Key, Kind, Spec, State};
-use dgate_model::shipped::relay::{self, COUNTERS, QUEUE, RETIRED, STATE, collection_key};
+use dgate_model::relay::{self, COUNTERS, QUEUE, RETIRED, STATE, collection_key};
+use dgate_model::resource::{Key, Kind, Module, Spec, State};
 use std::sync::Arc;
 
 const LOG_TARGET: &str = "dgate::control::migration";
@@ -133,7 +133,7 @@ impl Control {
 /// Returns the modules that need the migration, and can have it now.
 pub(super) fn pending_relays(state: &State) -> impl Iterator<Item = &Key> {
     state.of_kind(Kind::Module).filter_map(|(key, stored)| {
-        let is_pending = relay::module_in(&stored.spec).is_some_and(relay::is_scheduled)
+        let is_pending = relay::module_in(&stored.spec).is_some_and(Module::is_scheduled_relay)
             && state.has_entry_positions()
             && !shares_collections(state, key);
         is_pending.then_some(key)
@@ -145,7 +145,7 @@ pub(super) fn pending_relays(state: &State) -> impl Iterator<Item = &Key> {
 fn shares_collections(state: &State, relay: &Key) -> bool {
     let needs_them = |spec: &Spec| match spec {
         Spec::Module(module) if module.namespace == relay.namespace => {
-            relay::is_scheduled(module) || relay::names_dead_letters(module)
+            module.is_scheduled_relay() || module.names_relay_dead_letters()
         }
         _ => false,
     };

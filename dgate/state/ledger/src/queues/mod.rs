@@ -4,14 +4,11 @@
 //! on first use, and which every commit updates. The dispatcher of `dgate-control` takes its batches
 //! from the index, and is woken when new messages have become durable.
 
-mod admission;
-mod command;
 mod index;
 #[cfg(test)]
 mod tests;
 
-pub(crate) use admission::DELIVERY_WITHOUT_QUEUE;
-pub use command::{Attempt, Outcome, QueueCommand, SentMessage};
+pub use super::queue_command::{Attempt, Outcome, QueueCommand, SentMessage};
 pub use index::{Backlog, BatchRules, NextBatch, Position};
 
 use super::newer_documents::collection_of;
@@ -26,6 +23,9 @@ use std::thread::Thread;
 use time::OffsetDateTime;
 
 const LOG_TARGET: &str = "dgate::ledger::queues";
+
+pub(crate) const DELIVERY_WITHOUT_QUEUE: &str =
+    "only a message in a queue has `delivery`: remove it";
 
 /// Commits wait while an index reads this many messages, or this many bytes.
 const PAGE_MESSAGES: usize = 1000;
@@ -209,6 +209,20 @@ impl Ledger {
     pub fn loaded_backlog(&self, queue: &Key, now: OffsetDateTime) -> Option<Backlog> {
         self.queues
             .with_loaded(queue, |index| index.backlog(millis(now)))
+    }
+
+    /// Whether a queue stays within `limit` if it gets the messages that it does not have yet.
+    pub(crate) fn has_room(
+        &self,
+        queue: &Key,
+        ids: &[&str],
+        limit: u64,
+    ) -> Result<bool, LedgerError> {
+        self.with_index(queue, |index| {
+            let new = ids.iter().filter(|id| index.revision_of(id).is_none());
+            let new = new.count() as u64;
+            new == 0 || index.count() + new <= limit
+        })
     }
 
     /// Selects the next batch from the durable messages of a queue.

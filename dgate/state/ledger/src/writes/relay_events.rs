@@ -7,8 +7,8 @@ use super::Writes;
 use crate::entry::decode_key;
 use crate::record::{DocumentRecord, Versions};
 use crate::{LedgerError, Migration, Rejection};
+use dgate_model::relay::{DEAD_LETTERS, Message, QUEUE};
 use dgate_model::resource::Key;
-use dgate_model::shipped::relay::{DEAD_LETTERS, Message, QUEUE};
 
 impl Writes<'_> {
     pub(super) fn migrate_relay_documents(

@@ -385,14 +385,36 @@ impl Module {
         package.is_some_and(|name| name.starts_with(shipped::PREFIX))
     }
 
+    /// Whether the module is the relay of release 4.0, even if `schedule: []` pauses it.
+    pub fn is_scheduled_relay(&self) -> bool {
+        self.package.as_deref() == Some(shipped::RELAY)
+            && self.consumes.is_empty()
+            && (!self.schedule.is_empty() || self.names_relay_dead_letters())
+    }
+
+    /// Whether `permissions.state` lists the dead letters of the relay of release 4.0.
+    pub fn names_relay_dead_letters(&self) -> bool {
+        let mut names = self.permissions.state.iter().flatten();
+        names.any(|name| name == shipped::RELAY_DEAD_LETTERS)
+    }
+
+    fn shipped_plugin(&self) -> Option<&'static shipped::ShippedPlugin> {
+        if self.is_scheduled_relay() {
+            return Some(&shipped::SCHEDULED_RELAY);
+        }
+        shipped::find(self.package.as_deref()?)
+    }
+
     /// The source that runs, which for a shipped plugin comes from the binary.
     pub fn code(&self) -> &str {
-        shipped::find_for(self).map_or(&self.source, |plugin| plugin.source)
+        self.shipped_plugin()
+            .map_or(&self.source, |plugin| plugin.source)
     }
 
     /// Like [`Self::code`], but shares the source instead of borrowing it.
     pub fn shared_code(&self) -> Arc<str> {
-        shipped::find_for(self).map_or_else(|| self.source.clone(), |plugin| plugin.source.into())
+        self.shipped_plugin()
+            .map_or_else(|| self.source.clone(), |plugin| plugin.source.into())
     }
 
     /// The collections without which a shipped plugin cannot run.

@@ -1,7 +1,7 @@
 //! Writes what a shipped plugin declares into the resources that use it. Its permissions and
 //! collections are therefore stored, shown and authorized like those that a user has written.
 
-use super::{PREFIX, ShippedPlugin, find, relay};
+use super::{PREFIX, RELAY, SCHEDULED_RELAY, ShippedPlugin, find};
 use crate::input::{Diagnostic, Node, PluginUse, Value};
 use serde_json::{Value as Json, json};
 
@@ -19,8 +19,8 @@ pub(crate) fn add_declared_fields(module: &Node) -> Option<Node> {
     let Some(mut plugin) = find(package) else {
         return Some(module);
     };
-    if package == relay::PACKAGE && !items(&module, "schedule").is_empty() {
-        plugin = &relay::SCHEDULED;
+    if package == RELAY && !items(&module, "schedule").is_empty() {
+        plugin = &SCHEDULED_RELAY;
     }
     let manifest = plugin.manifest();
     for (field, value) in manifest["module"].as_object().into_iter().flatten() {

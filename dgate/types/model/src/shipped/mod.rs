@@ -9,18 +9,15 @@
 //!
 //! - `declare` adds what a plugin declares to a module, or to the resources of a file.
 //! - `copies` recognizes unedited copies from `dgate module new --template`.
-//! - `relay` converts the `webhook-relay` of release 4.0.
 
 pub mod copies;
 mod declare;
-pub mod relay;
 
 pub(crate) use declare::add_declared_fields;
 pub use declare::{expand_entries, is_used_in};
 
 use crate::input::EntryPosition;
 use crate::input::validate::nearest;
-use crate::resource::Module;
 use serde_json::{Value as Json, json};
 use std::sync::LazyLock;
 
@@ -46,6 +43,18 @@ macro_rules! plugins {
         }),*]
     };
 }
+
+pub(crate) const RELAY: &str = "dgate/webhook-relay";
+
+/// A collection that only [`SCHEDULED_RELAY`] has.
+pub(crate) const RELAY_DEAD_LETTERS: &str = "webhook-relay-dead";
+
+/// The relay of release 4.0, which runs until its namespace is migrated.
+pub(crate) const SCHEDULED_RELAY: ShippedPlugin = ShippedPlugin {
+    name: "webhook-relay",
+    source: include_str!("../../shipped/webhook-relay-4.0.ts"),
+    manifest: include_str!("../../shipped/webhook-relay-4.0.json"),
+};
 
 /// All shipped plugins, sorted by name.
 pub const PLUGINS: &[ShippedPlugin] = plugins![
@@ -82,14 +91,6 @@ pub fn has_working_data(collection: &str) -> bool {
 pub fn find(package: &str) -> Option<&'static ShippedPlugin> {
     let name = package.strip_prefix(PREFIX)?;
     PLUGINS.iter().find(|plugin| plugin.name == name)
-}
-
-/// Finds the plugin that a module runs.
-pub fn find_for(module: &Module) -> Option<&'static ShippedPlugin> {
-    if relay::is_scheduled(module) {
-        return Some(&relay::SCHEDULED);
-    }
-    find(module.package.as_deref()?)
 }
 
 /// Finds the plugin that a user probably means by a name, with or without a prefix.

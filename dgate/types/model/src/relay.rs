@@ -8,17 +8,15 @@
 //! Both forms work. Only the migration in `dgate-control` changes the form of a namespace, and all
 //! other input is converted to the form that its namespace has.
 
-use super::ShippedPlugin;
 use crate::input::Node;
 use crate::resource::queue::Delivery;
 use crate::resource::{Collection, Key, Kind, Module, Spec, State};
+use crate::shipped::{self, RELAY, SCHEDULED_RELAY, ShippedPlugin};
 use serde_json::{Map, Value as Json, json};
 use time::{Duration, OffsetDateTime};
 
-pub(super) const PACKAGE: &str = "dgate/webhook-relay";
-
 pub const QUEUE: &str = "webhook-relay-queue";
-pub const DEAD_LETTERS: &str = "webhook-relay-dead";
+pub const DEAD_LETTERS: &str = shipped::RELAY_DEAD_LETTERS;
 pub const STATE: &str = "webhook-relay-state";
 
 /// The collections that only the scheduled form has.
@@ -33,16 +31,10 @@ const MAX_RETRY_DELAY: Duration = Duration::HOUR;
 /// The default of both `MAX_BACKLOG` and `MAX_DEAD_LETTERS`.
 const DEFAULT_CAPACITY: u64 = 10_000;
 
-pub(super) const SCHEDULED: ShippedPlugin = ShippedPlugin {
-    name: "webhook-relay",
-    source: include_str!("../../shipped/webhook-relay-4.0.ts"),
-    manifest: include_str!("../../shipped/webhook-relay-4.0.json"),
-};
-
 /// Returns the module if the resource is the shipped relay. A copy of its template is not.
 pub fn module_in(spec: &Spec) -> Option<&Module> {
     match spec {
-        Spec::Module(module) if module.package.as_deref() == Some(PACKAGE) => Some(module),
+        Spec::Module(module) if module.package.as_deref() == Some(RELAY) => Some(module),
         _ => None,
     }
 }
@@ -53,26 +45,13 @@ pub fn stored_in<'a>(state: &'a State, namespace: &'a str) -> impl Iterator<Item
     modules.filter_map(|(_, stored)| module_in(&stored.spec))
 }
 
-/// Whether a module is the relay in its scheduled form, even if `schedule: []` pauses it.
-pub fn is_scheduled(module: &Module) -> bool {
-    module.package.as_deref() == Some(PACKAGE)
-        && module.consumes.is_empty()
-        && (!module.schedule.is_empty() || names_dead_letters(module))
-}
-
-/// Whether a module's `permissions.state` lists [`DEAD_LETTERS`].
-pub fn names_dead_letters(module: &Module) -> bool {
-    let mut names = module.permissions.state.iter().flatten();
-    names.any(|name| name == DEAD_LETTERS)
-}
-
 pub fn collection_key(namespace: &str, name: &str) -> Key {
     Key::new(Kind::Collection, namespace, name)
 }
 
 /// Returns the [`RETIRED`] collections as the scheduled form declares them.
 pub fn retired_collections(namespace: &str) -> Vec<Spec> {
-    let mut collections = SCHEDULED.collections();
+    let mut collections = SCHEDULED_RELAY.collections();
     collections.retain(is_named_as_retired);
     let specs = collections.into_iter().filter_map(|mut collection| {
         collection["namespace"] = namespace.into();
@@ -92,7 +71,7 @@ fn needs_schedule(state: &State, namespace: &str) -> bool {
         return true;
     }
     if let Some(stored) = stored_in(state, namespace).next() {
-        return is_scheduled(stored);
+        return stored.is_scheduled_relay();
     }
     let queue = collection_key(namespace, QUEUE);
     let dead_letters = collection_key(namespace, DEAD_LETTERS);
@@ -109,7 +88,7 @@ pub fn conform_module(spec: &mut Spec, state: &State) {
         return to_consumer(spec);
     }
     let declared = declared_fields();
-    let scheduled = SCHEDULED.module();
+    let scheduled = SCHEDULED_RELAY.module();
     edit(spec, |module| {
         // A `consumes` that a user has written stays, and is rejected if it cannot work yet.
         if module.get("consumes") != declared.get("consumes") {
@@ -129,7 +108,7 @@ pub fn conform_module(spec: &mut Spec, state: &State) {
 
 /// Gives a relay today's form, in which `max_retries` replaces `MAX_ATTEMPTS`.
 pub fn to_consumer(spec: &mut Spec) {
-    let was_scheduled = module_in(spec).is_some_and(is_scheduled);
+    let was_scheduled = module_in(spec).is_some_and(Module::is_scheduled_relay);
     edit(spec, |module| {
         module.remove("schedule");
         module.remove("overlap");
@@ -159,7 +138,7 @@ pub fn conform_queue(spec: &mut Spec, relay: &Module, state: &State, lacks_stora
         return;
     }
     // A migration of many events marks the queue before it changes the module.
-    if !is_scheduled(relay) || state.queue(&key).is_some() {
+    if !relay.is_scheduled_relay() || state.queue(&key).is_some() {
         return to_queue(spec, relay, lacks_storage);
     }
     edit(spec, |collection| {
@@ -206,7 +185,7 @@ pub fn conform_to_stored(spec: &mut Spec, state: &State) {
 pub fn is_retired(key: &Key, state: &State) -> bool {
     key.kind == Kind::Collection
         && RETIRED.contains(&&*key.name)
-        && stored_in(state, &key.namespace).any(|relay| !is_scheduled(relay))
+        && stored_in(state, &key.namespace).any(|relay| !relay.is_scheduled_relay())
 }
 
 /// What an event of the scheduled form becomes in the queue.
@@ -253,7 +232,7 @@ impl Message {
 
 /// The module of today's manifest.
 fn declared_fields() -> Json {
-    super::find(PACKAGE).map_or(Json::Null, ShippedPlugin::module)
+    shipped::find(RELAY).map_or(Json::Null, ShippedPlugin::module)
 }
 
 /// Reads a positive integer from a module's `env`.

@@ -1,16 +1,13 @@
 //! Enforces `max_messages` before an entry is committed or proposed. The node that receives the entry
 //! decides, so concurrent sends can exceed the limit slightly.
 
-use super::QueueCommand;
 use crate::admission::document;
 use crate::newer_documents::collection_of;
+use crate::queues::{DELIVERY_WITHOUT_QUEUE, QueueCommand};
 use crate::{Command, Entry, Ledger, Rejection};
 use dgate_model::config::{Diagnostic, Span};
 use dgate_model::resource::{Key, Kind};
 use std::collections::BTreeMap;
-
-pub(crate) const DELIVERY_WITHOUT_QUEUE: &str =
-    "only a message in a queue has `delivery`: remove it";
 
 impl Ledger {
     /// Rejects an entry whose new messages do not fit in their queues.
@@ -59,14 +56,7 @@ impl Ledger {
             let Some(limit) = state.queue(&queue).map(|queue| queue.max_messages()) else {
                 continue;
             };
-            let fits = self.with_index(&queue, |index| {
-                let new = ids
-                    .iter()
-                    .filter(|id| index.revision_of(id).is_none())
-                    .count() as u64;
-                new == 0 || index.count() + new <= limit
-            })?;
-            if !fits {
+            if !self.has_room(&queue, &ids, limit)? {
                 return Err(Rejection::QueueFull { queue, limit });
             }
         }
