@@ -1,6 +1,6 @@
 //! Queues: collections whose documents are messages.
 //!
-//! The store is the only truth. Each node keeps an [`Index`] of each queue in memory, which it loads
+//! The store is the only truth. Each node keeps an `Index` of each queue in memory, which it loads
 //! on first use, and which every commit updates. The dispatcher of `dgate-control` takes its batches
 //! from the index, and is woken when new messages have become durable.
 

@@ -24,10 +24,12 @@ const OTHER_FILES: [&str; 2] = ["/proxy/geoip_file", "/storage/secret_key_file"]
 
 /// The entries of a storage directory. The directory itself is not private, because it may be a
 /// volume that also contains a document root.
-const STORAGE_ENTRIES: [&str; 10] = [
+const STORAGE_ENTRIES: [&str; 12] = [
     "state",
     "state/*",
     "state.*",
+    "compiled",
+    "compiled/*",
     "secret.key*",
     "snapshot.*",
     "unsaved.*",
