@@ -56,7 +56,7 @@ const PROCESS_WIDE: &[(&str, &[&str])] = &[
     ("Only makes IDs or keys unique.", &[
         "consumer/found.rs NEXT", "jwt/key.rs NEXT", "metrics/mod.rs NEXT", "metrics/routes.rs NEXT",
         "client/pool.rs IDS", "sticky.rs PROCESS_KEY", "engine/call.rs NEXT", "engine/env.rs NEXT_ID",
-        "engine/threads.rs NEXT_WAKE_UP",
+        "engine/threads.rs NEXT_WAKE_UP", "broadcast/message.rs NEXT",
         "lineage.rs NEXT", "references.rs NEXT_VERSION",
         "snapshot/src/consumers.rs NEXT", "logging/queue.rs THREADS", "metrics/recorder.rs NEXT",
     ]),

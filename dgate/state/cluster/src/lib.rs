@@ -18,7 +18,7 @@
 //! - `peer_status`, `status`, `readiness`, `stall`, `clock`, `releases`: the status of this node
 //!   and its peers
 //! - `other_nodes`, `trace`: reports and live traces that cover all nodes
-//! - `quota`: cluster-wide rate limits
+//! - `quota`, `broadcast`: cluster-wide rate limits, and the messages of `BroadcastChannel`
 //! - `tasks`, `simulation`, `formats`: task spawning, fault simulation tests and format
 //!   compatibility tests
 //!
@@ -45,6 +45,7 @@
 )]
 
 mod address;
+mod broadcast;
 mod clock;
 mod discovery;
 mod disk;

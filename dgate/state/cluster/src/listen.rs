@@ -278,6 +278,12 @@ pub(super) async fn handle_message(
             cluster.buckets.merge(&frames).map_err(malformed)?;
             wire::message(&())
         }
+        "broadcast" => {
+            let batch = frames.first().map(|frame| &**frame).unwrap_or_default();
+            let hub = cluster.control.broadcasts();
+            hub.receive(batch).map_err(malformed)?;
+            wire::message(&())
+        }
         "change" => {
             let change: MembershipChange = wire::parse_head(&frames).map_err(malformed)?;
             wire::message(&cluster.change_as_leader(change).await)

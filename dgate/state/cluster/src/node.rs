@@ -56,6 +56,7 @@ impl Node {
             after_restart: OnceLock::new(),
         });
         node.start_shared_rate_limits();
+        node.link_broadcasts();
         tasks::spawn(node.clone().restart_on_leave());
         Ok(node)
     }

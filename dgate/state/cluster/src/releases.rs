@@ -31,7 +31,7 @@ fn is_outdated(member: &Member) -> bool {
 }
 
 /// Whether a member runs release 5.0 or later.
-fn reads_exclusive_kinds(member: &Member) -> bool {
+pub(super) fn reads_exclusive_kinds(member: &Member) -> bool {
     member.commands.contains(Entry::EXCLUSIVE_KINDS)
 }
 

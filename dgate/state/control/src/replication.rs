@@ -86,6 +86,11 @@ impl Control {
         &self.conditions
     }
 
+    /// Returns the broadcast channels of modules.
+    pub fn broadcasts(&self) -> &Arc<dgate_model::broadcast::Hub> {
+        &self.broadcasts
+    }
+
     /// Returns the token buckets shared by plugins.
     pub fn quota(&self) -> dgate_core::quota::Quota {
         self.quota.clone()

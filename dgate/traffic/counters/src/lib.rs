@@ -16,15 +16,18 @@
 //! - `quotas`: the counts of calendar quotas, and the usage report
 //! - `report_watch`: restores the usage report after an eviction
 //! - `server`: the settings and the connection
+//! - `broadcast`: the link of `BroadcastChannel`, which uses the same server
 
 mod backlog;
 mod batch;
+mod broadcast;
 mod counts;
 mod quotas;
 mod report_watch;
 mod server;
 mod sync;
 
+pub use broadcast::link_broadcasts;
 pub use server::Server;
 
 use backlog::Backlog;

@@ -90,7 +90,24 @@ impl Server {
         connected.map_err(|_| format!("no connection within {limit:?}"))?
     }
 
-    async fn dial(&self) -> Result<Box<dyn Duplex>, BoxError> {
+    /// The Redis channel for broadcasts. Unlike keys, channels are the same in all databases.
+    pub(crate) fn broadcast_channel(&self) -> String {
+        format!("{}broadcast:{}", self.config.prefix, self.url.database)
+    }
+
+    /// Gives work that no request waits for as much time as a connection attempt.
+    pub(crate) async fn with_timeout<T, E: Into<BoxError>>(
+        &self,
+        work: impl Future<Output = Result<T, E>>,
+    ) -> Result<T, BoxError> {
+        let limit = self.timeout.saturating_mul(CONNECT_ROUND_TRIPS);
+        let result = timeout(limit, work).await;
+        result
+            .map_err(|_| format!("no reply within {limit:?}"))?
+            .map_err(Into::into)
+    }
+
+    pub(crate) async fn dial(&self) -> Result<Box<dyn Duplex>, BoxError> {
         let target: Target = format!("http://{}", self.name()).parse()?;
         let addresses = self.dialer.resolve(&target).await?;
         let tcp = self.dialer.connect(addresses, self.url.port).await?;
@@ -108,7 +125,7 @@ impl Server {
         Ok(self.dialer.secure(tcp, tls).await?.stream)
     }
 
-    async fn authenticate(&self, stream: Box<dyn Duplex>) -> Result<Connection, BoxError> {
+    pub(crate) fn connection_info(&self) -> RedisConnectionInfo {
         let mut connection_info = RedisConnectionInfo::default()
             .set_db(self.url.database.into())
             .set_skip_set_lib_name();
@@ -120,6 +137,11 @@ impl Server {
         } else if !password.is_empty() {
             connection_info = connection_info.set_password(password);
         }
+        connection_info
+    }
+
+    async fn authenticate(&self, stream: Box<dyn Duplex>) -> Result<Connection, BoxError> {
+        let connection_info = self.connection_info();
         let config = AsyncConnectionConfig::new().set_response_timeout(None);
         let (commands, driver) =
             MultiplexedConnection::new_with_config(&connection_info, stream, config).await?;

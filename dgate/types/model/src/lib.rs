@@ -18,6 +18,7 @@
 //!   `webhook-relay` of release 4.0.
 //! - `code_store`, `problem`, `rollout_stats` and `tls` are types that crates exchange without
 //!   depending on each other.
+//! - `broadcast` routes the messages of `BroadcastChannel` between engines and gateways.
 //! - `worker` paces a worker's expensive work, and measures the work that it offloads.
 
 #![allow(
@@ -26,6 +27,7 @@
 )]
 
 pub mod blocking;
+pub mod broadcast;
 pub mod code_store;
 pub mod config;
 pub mod file_version;

@@ -792,7 +792,7 @@ impl Builder {
             && self.start_kind != StartKind::Rehearsal
         {
             let source = self.source.as_deref();
-            super::counters::set_up(counters, &self.base_dir, source, Some(&compiler.quota))?;
+            super::counters::set_up(counters, &self.base_dir, source, Some(&compiler))?;
         }
         let route_stacks = add_routes(
             &mut compiler,

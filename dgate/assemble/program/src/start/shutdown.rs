@@ -124,6 +124,7 @@ impl Shutdown {
         // Step 2: transfer this node's cluster tasks to other nodes.
         interrupt.race(self.parts.hand_over()).await;
         // Step 3: drain connections and background work.
+        self.gateway.control().broadcasts().announce_stop();
         let (limit, deadline) = match self.gateway.settings().shutdown_timeout {
             // Elapsed time counts only against the default timeout. An operator who sets another
             // value also controls when SIGKILL is sent.

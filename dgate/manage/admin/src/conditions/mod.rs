@@ -8,6 +8,7 @@
 //! A condition is a current error, warning or notice about the gateway's health, identified by a
 //! stable code.
 
+mod broadcasts;
 pub(crate) mod bypasses;
 #[cfg(feature = "tls")]
 mod certificates;

@@ -15,6 +15,7 @@ pub(super) const CHECKS: &[Check] = &[
     check_storage_off,
     check_unused_storage,
     super::unshared_state::check,
+    super::broadcasts::check_link,
 ];
 
 fn notice(code: &'static str, summary: impl Into<String>, detail: impl Into<String>) -> Condition {

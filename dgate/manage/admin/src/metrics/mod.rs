@@ -118,6 +118,7 @@ pub fn publish(gateway: &Gateway, status: &Status, logs: &LogRing) {
     if let Some(store) = control.quota().store() {
         gauge!("dgate_counters_redis_up").set(u8::from(store.failure().is_none()));
     }
+    counter!("dgate_broadcast_dropped_total").absolute(control.broadcasts().dropped());
     if let Some(lines) = logs.unwritten() {
         counter!("dgate_log_lines_dropped_total").absolute(lines);
     }

@@ -591,6 +591,20 @@ impl<'js> OutgoingBody<'js> {
         Ok((body, bytes))
     }
 
+    /// Like [`Self::into_body`], for a response with these headers.
+    pub(crate) fn into_response_body(
+        self,
+        ctx: &Ctx<'js>,
+        vm: &Vm<'js>,
+        headers: &http::HeaderMap,
+    ) -> Result<Body> {
+        let receiver = match self {
+            Self::Stream(_) => BodyReceiver::from_response(headers),
+            _ => BodyReceiver::Client,
+        };
+        self.into_body(ctx, vm, receiver)
+    }
+
     /// Converts to a Rust body. The invocation pumps a JavaScript stream into it in the background.
     pub(crate) fn into_body(
         self,

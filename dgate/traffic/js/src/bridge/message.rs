@@ -10,7 +10,6 @@ use super::framing::{is_framing, remove_framing, set_header, upgrade};
 use super::headers::replace_map;
 use super::validators::{Validators, if_none_match_contains};
 use crate::engine::call::Call;
-use crate::engine::channel::BodyReceiver;
 use crate::engine::module_info::ModuleInfo;
 use crate::engine::vm::Vm;
 use dgate_core::internal::ExchangeInternals;
@@ -532,7 +531,7 @@ pub(super) fn response<'js>(
     let may_encode =
         encode_body == EncodeBody::Automatic && !describes_get && vm.runs_worker() == Some(true);
     let coding = may_encode.then(|| automatic_coding(negotiation, status, &mut headers, &body));
-    let mut body = body.into_body(ctx, vm, BodyReceiver::Client)?;
+    let mut body = body.into_response_body(ctx, vm, &headers)?;
     if let Some(coding) = coding.flatten() {
         body = coding.encode(body);
     }

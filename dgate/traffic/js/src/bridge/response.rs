@@ -15,7 +15,6 @@ use super::read_to_end::ReadAs;
 use super::request::invalid_url_message;
 use super::shared_headers::SharedHeaders;
 use super::{dropped_headers, grpc};
-use crate::engine::channel::BodyReceiver;
 use crate::engine::forwarding::ForwardingProgress;
 use crate::engine::grpc_trailers::{BodyProgress, BodyTrailers};
 use crate::engine::invoke::Invoke;
@@ -211,7 +210,7 @@ impl<'js> Response<'js> {
         } else {
             self.body
                 .take(ctx)?
-                .into_body(ctx, vm, BodyReceiver::Client)?
+                .into_response_body(ctx, vm, headers.current())?
         };
         grpc::apply_edits(self.trailers.as_deref(), &mut body);
         Ok((status, headers, body))

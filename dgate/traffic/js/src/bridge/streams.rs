@@ -6,7 +6,7 @@ use super::budget::BufferBudget;
 use super::grpc::record_trailers;
 use super::read_failure::read_failure;
 use crate::engine::call::{Call, FetchedRead, Wait};
-use crate::engine::channel::Channel;
+use crate::engine::channel::{Channel, Listeners};
 use crate::engine::exception::thrown;
 use crate::engine::invoke::Invoke;
 use crate::engine::operation::Outcome;
@@ -241,8 +241,46 @@ fn subscribe_owner(owner: &Weak<Call>, vm: &Vm<'_>) {
     }
 }
 
+impl Sink {
+    /// Sends a chunk if the stream [carries broadcasts](Channel::send_broadcast), or else returns it.
+    fn send_broadcast(&self, vm: &Vm<'_>, chunk: Bytes) -> Option<Bytes> {
+        if !vm.resources.has_channels() {
+            return Some(chunk);
+        }
+        let listeners = if vm.is_delivering() {
+            Listeners::Running
+        } else if vm.has_listeners() {
+            Listeners::Waiting
+        } else {
+            Listeners::None
+        };
+        let owner = self.owner.upgrade();
+        let memory = || Some(owner.as_ref()?.module.socket_buffer());
+        let has_data = !chunk.is_empty();
+        let unsent = self.channel.send_broadcast(chunk, listeners, memory);
+        if unsent.is_none()
+            && has_data
+            && let Some(owner) = owner
+        {
+            subscribe_owner(&self.owner, vm);
+            owner.record_chunk();
+        }
+        unsent
+    }
+}
+
 #[rquickjs::methods]
 impl Sink {
+    /// Sends a chunk if the stream carries broadcasts. Otherwise returns false, for [`Self::push`].
+    pub fn offer<'js>(&self, ctx: Ctx<'js>, chunk: Value<'js>) -> Result<bool> {
+        let vm = vm(&ctx)?;
+        if !vm.is_delivering() {
+            return Ok(false);
+        }
+        let bytes = raw::copy_bytes(&chunk);
+        Ok(bytes.is_some_and(|bytes| self.send_broadcast(&vm, bytes.into()).is_none()))
+    }
+
     /// Sends a chunk and returns whether the receiver is still reading. Returns a promise if the
     /// channel is full.
     pub fn push<'js>(&self, ctx: Ctx<'js>, chunk: Value<'js>) -> Result<Value<'js>> {
@@ -254,8 +292,11 @@ impl Sink {
         };
         let vm = vm(&ctx)?;
         let has_data = !bytes.is_empty();
+        let mut chunk = self.send_broadcast(&vm, bytes.into());
+        if chunk.is_none() {
+            return Ok(Value::new_bool(ctx.clone(), true));
+        }
         let channel = self.channel.clone();
-        let mut chunk = Some(Bytes::from(bytes));
         let mut noop_cx = Context::from_waker(Waker::noop());
         if let Poll::Ready(is_open) = channel.poll_send(&mut noop_cx, &mut chunk) {
             if is_open && has_data {

@@ -73,7 +73,7 @@ impl Delay for RealDelay {
 fn sleep<D: Delay>(ctx: Ctx<'_>, milliseconds: f64) -> Result<Promise<'_>> {
     let vm = vm(&ctx)?;
     let call = vm.call(&ctx, "a timer")?;
-    Ok(vm.start(&ctx, &call, D::elapse(milliseconds))?.1)
+    Ok(vm.start_sleep(&ctx, &call, D::elapse(milliseconds))?.1)
 }
 
 /// Starts a timer and returns its ID and promise. An interval passes `id` to keep the same ID

@@ -6,6 +6,7 @@
 
 #[macro_use]
 mod builtin;
+pub(super) mod broadcast;
 mod cache;
 mod caches;
 mod compiled;

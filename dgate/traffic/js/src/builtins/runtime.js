@@ -6,7 +6,7 @@ import { withCallerStack } from "dgate:stack";
 import "dgate:timers";
 import "dgate:language/methods";
 import { defineLazyGlobals, load } from "dgate:idl";
-import { abortSignal, isDisturbed, isLocked, isUnusable, nativeBodyOf, newSignal, onAbort, paramsFrom, readAll, streamFrom, urlWith } from "dgate:web";
+import { abortSignal, isDisturbed, isLocked, isUnusable, nativeBodyOf, newSignal, onAbort, paramsFrom, readAll, readOrOffer, streamFrom, urlWith } from "dgate:web";
 
 const { Headers, ReadableStream, ReadableStreamDefaultReader, Request, Response } = globalThis;
 
@@ -147,7 +147,7 @@ export const pump = async (from, sink) => {
   try {
     sink.left().then((disconnected) => { if (disconnected) stop(); }, () => {});
     for (;;) {
-      const { done, value } = await reader.read();
+      const { done, value } = await readOrOffer(reader, sink);
       if (done) break;
       if (!(await sink.push(value))) stop();
     }

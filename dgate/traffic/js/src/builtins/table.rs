@@ -3,8 +3,8 @@
 
 use super::builtin::Builtin;
 use super::{
-    cache, caches, conditions, console, crypto, debugger, fetch, host, html, http, intl, language,
-    metrics, node, secrets, socket, stack, state, tcp, usage, v1, values, web, workers,
+    broadcast, cache, caches, conditions, console, crypto, debugger, fetch, host, html, http, intl,
+    language, metrics, node, secrets, socket, stack, state, tcp, usage, v1, values, web, workers,
 };
 use std::collections::HashMap;
 use std::sync::LazyLock;
@@ -80,6 +80,7 @@ const BASE: &[Builtin] = &[
 pub(super) fn all() -> impl Iterator<Item = &'static Builtin> {
     let lists = [
         BASE,
+        broadcast::MODULES,
         caches::MODULES,
         crypto::MODULES,
         debugger::MODULES,

@@ -118,6 +118,10 @@ class Gateway {
     const collection = String(name);
     return new Documents(collection, (request) => native.testState(this.#id, collection, request));
   }
+  channel(name) {
+    const { fromHandle } = load("dgate:broadcast/channel");
+    return fromHandle(`${name}`, native.testChannel(this.#id, `${name}`));
+  }
   async runJob(module, options = {}) {
     if (typeof module !== "string") throw new TypeError("runJob needs the name of a module");
     if (!isObject(options)) throw new TypeError("runJob: the options must be an object, such as { cron }");

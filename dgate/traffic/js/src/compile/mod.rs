@@ -36,7 +36,7 @@ use crate::engine::raw::Script;
 use crate::engine::services::{ProxiedClient, Services};
 use crate::engine::source_maps::{SourceFile, SourceMaps};
 use crate::engine::store::{DocumentStore, SecretStore};
-use crate::engine::websockets::{Lease, ModuleSockets};
+use crate::engine::websockets::{Lease, ListenerCount, ModuleSockets};
 use crate::hooks::{Inner, JsModule};
 use crate::invocation::group::Group;
 use bytecode::{bytecode, is_script, loading_failed, script};
@@ -410,9 +410,12 @@ impl Engine {
             is_out_of_time: matches!(failure, Failure::Limit(Limit::Cpu)),
         })?;
         let mentions_socket = members.iter().any(|m| m.accesses("webSocket"));
-        let sockets = members
-            .iter()
-            .map(|_| ModuleSockets::new(mentions_socket).lease());
+        let listeners = ListenerCount::default();
+        let sockets = members.iter().map(|member| {
+            let replaced = previous.and_then(|previous| previous.get(&member.module.name));
+            let replaced = replaced.as_ref().map(|module| &*module.0.meta.sockets);
+            ModuleSockets::new(mentions_socket, listeners.clone(), replaced).lease()
+        });
         Ok(LoadedGroup {
             group,
             sockets: sockets.collect(),
@@ -468,6 +471,7 @@ impl Engine {
                 mentions_cf,
                 sockets: loaded.sockets[index].sockets().clone(),
                 services: self.services.clone(),
+                channel_scope: cache_owner.channel_scope(),
                 cache: self.services.cache(cache_owner),
                 maps: group.maps().clone(),
                 metrics,
@@ -590,6 +594,11 @@ impl Engine {
     /// Returns the stores for modules that run as layers in this engine's gateway.
     pub fn services_for_layers(&self) -> Arc<dyn std::any::Any + Send + Sync> {
         self.services.clone()
+    }
+
+    /// Returns the broadcast channels of this engine's modules.
+    pub fn broadcasts(&self) -> &Arc<dgate_model::broadcast::Hub> {
+        &self.services.broadcasts
     }
 
     /// Returns whether any module is running background work, such as `waitUntil` promises.
@@ -727,7 +736,11 @@ fn sources_without_revision<'a>(modules: impl IntoIterator<Item = &'a Module>) -
 pub fn compile_alone<'a>(
     modules: impl IntoIterator<Item = &'a Module>,
 ) -> Result<Modules, Vec<Fault>> {
-    Engine::new().compile("default", &sources_without_revision(modules), None)
+    let compiled = Engine::new().compile("default", &sources_without_revision(modules), None)?;
+    for module in compiled.0.modules.values() {
+        module.0.meta.sockets.set_standalone();
+    }
+    Ok(compiled)
 }
 
 /// Compiles a test file and its imports without running them. The test file must be first in

@@ -32,6 +32,18 @@ pub(crate) struct CacheOwner {
     pub(crate) created_at: OffsetDateTime,
 }
 
+impl CacheOwner {
+    /// Modules that share a cache also share their broadcast channels.
+    pub(crate) fn channel_scope(&self) -> Arc<str> {
+        let namespace = &self.namespace;
+        match (&self.private_module, &self.shipped_plugin) {
+            (Some(module), _) => format!("{namespace}/module/{module}").into(),
+            (None, Some(plugin)) => format!("{namespace}/plugin/{plugin}").into(),
+            (None, None) => namespace.as_str().into(),
+        }
+    }
+}
+
 /// One owner's cache. Eviction favours keeping recent and frequently used entries.
 #[derive(Clone)]
 pub(crate) struct Cache(pub(crate) Arc<CacheStore>);

@@ -5,7 +5,7 @@
 //! of JavaScript in the engine.
 
 use super::body_owners::{BodyLease, CallBodies, RequestBodies};
-use super::channel::Channel;
+use super::channel::{BodyReceiver, Channel};
 use super::env::Env;
 use super::failure::{Failure, Limit, Thrown};
 use super::forwarding::Forwarding;
@@ -79,6 +79,8 @@ pub(crate) struct Call {
     pub(crate) is_reported_idle: AtomicBool,
     /// Whether the hook has called `waitUntil`.
     pub(crate) has_wait_until: AtomicBool,
+    /// Whether broadcast listeners have run in this engine-owned call, so that it finishes their work.
+    pub(crate) has_run_listeners: AtomicBool,
     /// Shared with the body of a gRPC response, which may outlive the call.
     pub(crate) grpc_trailers: OnceLock<Arc<FallbackTrailers>>,
     /// The streams that are being sent.
@@ -159,7 +161,7 @@ impl Call {
 
     /// Creates a call for code that belongs to no request. If `initiator` is a shadow request, the
     /// new call is one too.
-    pub(super) fn engine_owned(module: Arc<ModuleInfo>, role: Role, initiator: &Self) -> Arc<Self> {
+    pub(crate) fn engine_owned(module: Arc<ModuleInfo>, role: Role, initiator: &Self) -> Arc<Self> {
         let exchange = if initiator.exchange().is_shadow() {
             initiator.exchange.clone()
         } else {
@@ -204,6 +206,7 @@ impl Call {
             background: AtomicU32::new(0),
             is_reported_idle: AtomicBool::new(false),
             has_wait_until: AtomicBool::new(false),
+            has_run_listeners: AtomicBool::new(false),
             grpc_trailers: OnceLock::new(),
             streams: Mutex::default(),
             socket_pings: OnceLock::new(),
@@ -503,6 +506,31 @@ impl Call {
         if self.serves_socket() {
             self.fetches.store(0, Relaxed);
             reset_nested_calls(&self.exchange());
+        }
+    }
+
+    /// Resets the `cpu` and `fetches` limits, and the limit on nested calls, for a broadcast.
+    pub(super) fn record_broadcast(&self) {
+        self.cpu_time_nanos.store(0, Relaxed);
+        self.fetches.store(0, Relaxed);
+        reset_nested_calls(&self.exchange());
+    }
+
+    /// Number of response streams and sockets that still have their client.
+    pub(crate) fn open_client_streams(&self) -> usize {
+        let streams = self.streams.lock();
+        streams.iter().filter_map(|s| s.open_client()).count()
+    }
+
+    /// [Cuts](Channel::cut) the response streams and sockets that still have their client.
+    pub(crate) fn cut_client_streams(
+        &self,
+        end: impl Fn(BodyReceiver) -> std::result::Result<(), Error>,
+    ) {
+        for stream in self.streams.lock().iter() {
+            if let Some(receiver) = stream.open_client() {
+                stream.cut(end(receiver));
+            }
         }
     }
 

@@ -1,10 +1,16 @@
 //! A single-chunk channel that streams a body from JavaScript to Rust. The end is always signalled
 //! explicitly, because a body that stopped without an error would look complete.
+//!
+//! Broadcasts cannot wait for a slow client, so a stream that carries them has a backlog instead.
 
+use super::websockets::SocketReservation;
 use bytes::Bytes;
-use dgate_core::Error;
+use dgate_core::{Error, ErrorKind};
+use http::HeaderMap;
+use http::header::CONTENT_TYPE;
 use http_body::Frame;
 use parking_lot::Mutex;
+use std::collections::VecDeque;
 use std::pin::Pin;
 use std::sync::Arc;
 use std::task::{Context, Poll, Waker};
@@ -19,16 +25,55 @@ pub(crate) enum BodyReceiver {
     /// The receiver of a response. The client's idle timeout limits its pauses.
     #[default]
     Client,
+    /// The receiver of a response with server-sent events, which reconnects when they end.
+    EventSource,
     /// The rest of the route. The service's timeouts limit its pauses.
     Service,
     /// The server of a `fetch`. Only `limits.wall` limits its pauses.
     Fetch,
 }
 
+impl BodyReceiver {
+    /// Returns the receiver of a response with these headers.
+    pub(crate) fn from_response(headers: &HeaderMap) -> Self {
+        const EVENT_STREAM: &[u8] = b"text/event-stream";
+        let media_type = headers
+            .get(CONTENT_TYPE)
+            .and_then(|value| value.as_bytes().get(..EVENT_STREAM.len()));
+        match media_type {
+            Some(name) if name.eq_ignore_ascii_case(EVENT_STREAM) => Self::EventSource,
+            _ => Self::Client,
+        }
+    }
+
+    fn is_client(self) -> bool {
+        matches!(self, Self::Client | Self::EventSource)
+    }
+}
+
+/// The chunks that follow [`ChannelState::chunk`].
+struct Backlog {
+    chunks: VecDeque<Bytes>,
+    memory: SocketReservation,
+}
+
+/// What the engine's broadcast listeners are doing while a chunk is sent.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Listeners {
+    None,
+    Waiting,
+    /// One of them has caused the chunk.
+    Running,
+}
+
 #[derive(Default)]
 struct ChannelState {
     read_by: BodyReceiver,
     chunk: Option<Bytes>,
+    /// Set once the stream carries broadcasts.
+    backlog: Option<Box<Backlog>>,
+    /// Whether the gateway has ended the body, so that its source must be cancelled.
+    is_cut: bool,
     /// How the body ended. The first result wins.
     end: Option<Result<(), Error>>,
     receiver_dropped: bool,
@@ -80,12 +125,64 @@ impl Channel {
         Poll::Ready(true)
     }
 
+    /// Sends a chunk without waiting if the stream carries broadcasts: if it is an event stream in
+    /// an engine with listeners, or if a listener has written to it. A client that is too far behind
+    /// is disconnected. Returns the chunk of any other stream.
+    pub(crate) fn send_broadcast(
+        &self,
+        chunk: Bytes,
+        listeners: Listeners,
+        memory: impl FnOnce() -> Option<SocketReservation>,
+    ) -> Option<Bytes> {
+        let mut state = self.0.lock();
+        let begins = match state.read_by {
+            BodyReceiver::EventSource => listeners != Listeners::None,
+            BodyReceiver::Client => listeners == Listeners::Running,
+            BodyReceiver::Service | BodyReceiver::Fetch => false,
+        };
+        if state.backlog.is_none() && begins {
+            let chunks = VecDeque::new();
+            state.backlog = memory().map(|memory| Box::new(Backlog { chunks, memory }));
+        }
+        let is_closed = state.receiver_dropped || state.end.is_some();
+        let Some(backlog) = state.backlog.as_mut().filter(|_| !is_closed) else {
+            return Some(chunk);
+        };
+        if backlog.memory.add_message(chunk.len()) {
+            backlog.chunks.push_back(chunk);
+            wake(&mut state.receiver);
+            return None;
+        }
+        drop(state);
+        let detail = "The client has fallen too far behind the stream's broadcasts";
+        self.cut(Err(Error::new(ErrorKind::Overloaded).with_detail(detail)));
+        Some(chunk)
+    }
+
+    /// Returns the receiver, if it is a client that is still reading.
+    pub(crate) fn open_client(&self) -> Option<BodyReceiver> {
+        let state = self.0.lock();
+        let is_open = !state.receiver_dropped && state.end.is_none();
+        (is_open && state.read_by.is_client()).then_some(state.read_by)
+    }
+
+    /// Ends the body on the gateway's initiative. An error discards the backlog.
+    pub(crate) fn cut(&self, end: Result<(), Error>) {
+        let mut state = self.0.lock();
+        state.is_cut = true;
+        if end.is_err() {
+            state.backlog = None;
+        }
+        drop(state);
+        self.end(end);
+    }
+
     /// Waits for the channel to close. Returns true if the receiver was dropped before the body
-    /// ended.
+    /// ended, or if the body was [cut](Self::cut).
     pub(crate) fn poll_closed(&self, cx: &mut Context<'_>) -> Poll<bool> {
         let mut state = self.0.lock();
         if state.receiver_dropped || state.end.is_some() {
-            return Poll::Ready(state.end.is_none());
+            return Poll::Ready(state.end.is_none() || state.is_cut);
         }
         state.watcher = Some(cx.waker().clone());
         Poll::Pending
@@ -109,10 +206,7 @@ impl Channel {
         if state.receiver_dropped || state.end.is_some() {
             return false;
         }
-        match state.read_by {
-            BodyReceiver::Client | BodyReceiver::Service => state.chunk.is_some(),
-            BodyReceiver::Fetch => false,
-        }
+        state.read_by != BodyReceiver::Fetch && state.has_chunks()
     }
 
     /// Whether the receiver was dropped, and the stream has not finished its cancellation.
@@ -125,6 +219,22 @@ impl Channel {
     pub(crate) fn is_closed(&self) -> bool {
         let state = self.0.lock();
         state.receiver_dropped || state.end.is_some()
+    }
+}
+
+impl ChannelState {
+    fn has_chunks(&self) -> bool {
+        let backlog = self.backlog.as_ref();
+        self.chunk.is_some() || backlog.is_some_and(|backlog| !backlog.chunks.is_empty())
+    }
+
+    fn take_chunk(&mut self) -> Option<Bytes> {
+        self.chunk.take().or_else(|| {
+            let backlog = self.backlog.as_mut()?;
+            let chunk = backlog.chunks.pop_front()?;
+            backlog.memory.remove_message(chunk.len());
+            Some(chunk)
+        })
     }
 }
 
@@ -146,7 +256,7 @@ impl http_body::Body for ChannelBody {
         cx: &mut Context<'_>,
     ) -> Poll<Option<Result<Frame<Bytes>, Error>>> {
         let mut state = self.0.0.lock();
-        if let Some(chunk) = state.chunk.take() {
+        if let Some(chunk) = state.take_chunk() {
             wake(&mut state.sender);
             return Poll::Ready(Some(Ok(Frame::data(chunk))));
         }
@@ -161,7 +271,7 @@ impl http_body::Body for ChannelBody {
 
     fn is_end_stream(&self) -> bool {
         let state = self.0.0.lock();
-        state.chunk.is_none() && matches!(state.end, Some(Ok(())))
+        !state.has_chunks() && matches!(state.end, Some(Ok(())))
     }
 }
 
@@ -170,6 +280,7 @@ impl Drop for ChannelBody {
         let mut state = self.0.0.lock();
         state.receiver_dropped = true;
         state.chunk = None;
+        state.backlog = None;
         wake(&mut state.sender);
         wake(&mut state.watcher);
     }

@@ -9,6 +9,7 @@ use super::services::Services;
 use super::store::{DocumentStore, SecretStore};
 use dgate_core::Exchange;
 use dgate_core::internal::plugin::LayerHost;
+use dgate_model::broadcast::Hub;
 use futures_util::FutureExt;
 use std::borrow::Cow;
 use std::sync::{Arc, Weak};
@@ -69,6 +70,14 @@ impl GatewayLink {
         match self.services.upgrade() {
             Some(gateway) if module.services.lacks_state => Cow::Owned(gateway.state.clone()),
             _ => Cow::Borrowed(&module.services.state),
+        }
+    }
+
+    /// Returns the gateway's broadcast channels. Outside a gateway, the engine has its own.
+    pub(crate) fn broadcasts(&self, module: &ModuleInfo) -> Arc<Hub> {
+        match self.services.upgrade() {
+            Some(gateway) if module.services.lacks_state => gateway.broadcasts.clone(),
+            _ => module.services.broadcasts.clone(),
         }
     }
 

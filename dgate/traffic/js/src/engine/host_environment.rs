@@ -3,6 +3,7 @@
 
 use super::custom_metrics::{CustomSeries, Measurement};
 use dgate_core::{BoxFuture, Exchange, Request, Response};
+use dgate_model::broadcast::Hub;
 use dgate_model::resource::NetPermission;
 use std::cell::Cell;
 use std::sync::Arc;
@@ -48,6 +49,11 @@ pub trait HostEnvironment: Send + Sync + 'static {
 
     /// Returns a token that is kept until a request to the document store has finished.
     fn store_request_token(&self) -> Option<Arc<()>> {
+        None
+    }
+
+    /// Returns the broadcast channels that the modules join, if the tool uses them too.
+    fn broadcasts(&self) -> Option<Arc<Hub>> {
         None
     }
 

@@ -13,7 +13,7 @@ use super::read_secrets::ReadSecrets;
 use super::services::Services;
 use super::source_maps::SourceMaps;
 use super::warnings::Warnings;
-use super::websockets::ModuleSockets;
+use super::websockets::{ModuleSockets, SocketReservation};
 use dgate_core::internal::ExchangeInternals;
 use dgate_core::internal::exchange::Observers;
 use dgate_core::internal::exchange::Shadow;
@@ -128,6 +128,8 @@ pub(crate) struct ModuleInfo {
     pub(crate) sockets: Arc<ModuleSockets>,
     pub(crate) services: Arc<Services>,
     pub(crate) cache: Cache,
+    /// Only modules with the same scope share broadcast channels.
+    pub(crate) channel_scope: Arc<str>,
     /// The source maps of all modules in the group, because stack traces cross modules.
     pub(crate) maps: Arc<SourceMaps>,
     pub(crate) metrics: Arc<ModuleMetrics>,
@@ -154,6 +156,11 @@ impl ModuleInfo {
     /// Creates the rate limiter for [`Self::failures`].
     pub(crate) fn failure_rate_limit() -> Arc<LogRateLimit> {
         Arc::new(LogRateLimit::new(100))
+    }
+
+    /// Creates an empty reservation against the module's memory budget for messages.
+    pub(crate) fn socket_buffer(&self) -> SocketReservation {
+        self.sockets.buffer(self.limits.memory)
     }
 
     /// Formats an exception with positions in the original source.

@@ -20,6 +20,8 @@ use std::task::{self, Poll};
 pub(crate) struct StartedOperation {
     pub(crate) id: u64,
     pub(crate) work: BoxFuture<'static, Outcome>,
+    /// Whether the operation waits for no other party.
+    pub(crate) is_timer: bool,
 }
 
 impl Future for StartedOperation {

@@ -7,6 +7,7 @@
 
 use super::call::Call;
 use super::module_info::ModuleInfo;
+use dgate_model::broadcast::Inbox;
 use parking_lot::Mutex;
 use std::sync::atomic::{
     AtomicBool, AtomicU64,
@@ -74,6 +75,10 @@ pub(crate) struct EngineResources {
     calls: Mutex<Vec<Arc<Call>>>,
     /// CPU time used by `calls` since an I/O task last collected it, in nanoseconds.
     pub(crate) cpu_time_nanos: AtomicU64,
+    /// Set when the engine's first broadcast channel opens.
+    pub(crate) inbox: OnceLock<Arc<Inbox>>,
+    /// Whether channels have stopped receiving, because their module version has ended.
+    pub(crate) has_lost_listeners: AtomicBool,
 }
 
 impl EngineResources {
@@ -88,7 +93,15 @@ impl EngineResources {
             sockets: Mutex::default(),
             calls: Mutex::default(),
             cpu_time_nanos: AtomicU64::new(0),
+            inbox: OnceLock::new(),
+            has_lost_listeners: AtomicBool::new(false),
         })
+    }
+
+    /// Whether the engine has ever had a broadcast channel.
+    #[inline]
+    pub(crate) fn has_channels(&self) -> bool {
+        self.inbox.get().is_some()
     }
 
     /// Stops the engine from receiving new requests. Returns false if it was already retired.

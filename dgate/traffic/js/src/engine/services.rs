@@ -11,6 +11,7 @@ use dgate_core::Upstream;
 use dgate_core::internal::upstream::{Dialer, HttpsProxy};
 use dgate_core::units::Limit;
 use dgate_core::upstream::TimeoutsConfig;
+use dgate_model::broadcast::Hub;
 use parking_lot::Mutex;
 use std::collections::HashMap;
 use std::sync::{Arc, Weak};
@@ -58,6 +59,7 @@ pub(crate) struct Services {
     pub(crate) lacks_state: bool,
     /// Whether `secrets` is a stand-in for the store of each request's gateway.
     pub(crate) lacks_secrets: bool,
+    pub(crate) broadcasts: Arc<Hub>,
     pub(crate) threads: Arc<Threads>,
     /// Each background task holds a clone, so that graceful shutdown can wait for it.
     pub(crate) background_tasks: Arc<()>,
@@ -91,6 +93,10 @@ impl Services {
             lacks_secrets: secrets.is_none() && host_environment.is_none(),
             state: state.unwrap_or_else(|| Arc::new(MemoryState::default())),
             secrets: secrets.unwrap_or_else(|| Arc::new(MemorySecrets::default())),
+            broadcasts: host_environment
+                .as_ref()
+                .and_then(|environment| environment.broadcasts())
+                .unwrap_or_default(),
             threads,
             background_tasks: Arc::default(),
             host_environment,

@@ -1,10 +1,18 @@
-//! Tracks a module version's WebSockets: it limits their number and memory, and notifies them when
-//! the version is replaced.
+//! Tracks a module version's WebSockets and broadcast listeners: it limits the sockets' number and
+//! memory, and notifies both when the version is replaced.
 
 use parking_lot::Mutex;
-use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering::Relaxed};
+use std::collections::BTreeSet;
+use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering::Relaxed};
 use std::sync::{Arc, Weak};
-use tokio::sync::Notify;
+use std::time::Duration;
+use tokio::sync::{Notify, watch};
+
+/// A receiver with more unread bytes has fallen behind.
+pub(crate) const HIGH_WATER_MARK: usize = 64 * 1024;
+
+/// Added to each message's size, so that the number of empty messages is bounded too.
+pub(crate) const MESSAGE_OVERHEAD: usize = 64;
 
 /// State shared by all WebSockets of one module version.
 #[derive(Default)]
@@ -17,14 +25,43 @@ pub(crate) struct ModuleSockets {
     lease: Mutex<Weak<Lease>>,
     is_retired: AtomicBool,
     retirement: Notify,
+    /// Whether the module belongs to no configuration, and so is never retired.
+    is_standalone: AtomicBool,
+    /// The broadcast listeners in all engines of the module's group.
+    pub(crate) listeners: ListenerCount,
+    /// Higher for a later version of the module.
+    version: u64,
+    versions: Arc<Versions>,
+}
+
+/// The versions of one module.
+#[derive(Default)]
+struct Versions {
+    latest: AtomicU64,
+    /// The versions that a configuration contains.
+    in_use: watch::Sender<BTreeSet<u64>>,
 }
 
 impl ModuleSockets {
-    pub(crate) fn new(is_used_in_source: bool) -> Arc<Self> {
+    /// `previous` belongs to the version that this one is meant to replace.
+    pub(crate) fn new(
+        is_used_in_source: bool,
+        listeners: ListenerCount,
+        previous: Option<&Self>,
+    ) -> Arc<Self> {
+        let versions = previous.map_or_default(|previous| previous.versions.clone());
         Arc::new(Self {
             is_used_in_source,
+            listeners,
+            version: versions.latest.fetch_add(1, Relaxed),
+            versions,
             ..Self::default()
         })
+    }
+
+    /// Keeps the version running without a lease.
+    pub(crate) fn set_standalone(&self) {
+        self.is_standalone.store(true, Relaxed);
     }
 
     /// Reserves a connection. Returns `None` if the limit is reached.
@@ -46,6 +83,8 @@ impl ModuleSockets {
         }
         let lease = Arc::new(Lease(self.clone()));
         *current_lease = Arc::downgrade(&lease);
+        let in_use = &self.versions.in_use;
+        in_use.send_if_modified(|in_use| in_use.insert(self.version));
         lease
     }
 
@@ -59,6 +98,39 @@ impl ModuleSockets {
         if !self.is_retired() {
             notified.await;
         }
+    }
+
+    /// Waits until the version has been retired for `grace`. There is no grace without a later
+    /// version, that is, after a deletion or an aborted rollout.
+    pub(crate) async fn ended(&self, grace: Duration) {
+        self.retired().await;
+        let mut in_use = self.versions.in_use.subscribe();
+        let withdrawn = in_use.wait_for(|in_use| in_use.range(self.version..).next().is_none());
+        drop(tokio::time::timeout(grace, withdrawn).await);
+    }
+}
+
+/// Counts the broadcast channels that have a listener.
+#[derive(Clone, Default)]
+pub(crate) struct ListenerCount(Arc<AtomicUsize>);
+
+impl ListenerCount {
+    pub(crate) fn any(&self) -> bool {
+        self.0.load(Relaxed) > 0
+    }
+
+    pub(crate) fn token(&self) -> ListenerToken {
+        self.0.fetch_add(1, Relaxed);
+        ListenerToken(self.clone())
+    }
+}
+
+/// Counts as a listener until it is dropped.
+pub(crate) struct ListenerToken(ListenerCount);
+
+impl Drop for ListenerToken {
+    fn drop(&mut self) {
+        self.0.0.fetch_sub(1, Relaxed);
     }
 }
 
@@ -74,8 +146,14 @@ impl Lease {
 
 impl Drop for Lease {
     fn drop(&mut self) {
-        self.0.is_retired.store(true, Relaxed);
-        self.0.retirement.notify_waiters();
+        let sockets = &self.0;
+        if sockets.is_standalone.load(Relaxed) {
+            return;
+        }
+        let in_use = &sockets.versions.in_use;
+        in_use.send_if_modified(|in_use| in_use.remove(&sockets.version));
+        sockets.is_retired.store(true, Relaxed);
+        sockets.retirement.notify_waiters();
     }
 }
 
@@ -101,9 +179,31 @@ impl SocketReservation {
 
     /// Returns false, and changes nothing, if the total would exceed the limit.
     pub(crate) fn resize(&mut self, size: usize) -> bool {
+        self.resize_within(size, self.limit)
+    }
+
+    /// Counts a message that waits for one receiver, which may have a quarter of the limit. Those
+    /// that have fallen behind share three quarters, so they never displace the others.
+    pub(crate) fn add_message(&mut self, length: usize) -> bool {
+        let size = self.size + length + MESSAGE_OVERHEAD;
+        let quarter = self.limit / 4;
+        let total_limit = if self.size > HIGH_WATER_MARK {
+            self.limit - quarter
+        } else {
+            self.limit
+        };
+        size <= quarter && self.resize_within(size, total_limit)
+    }
+
+    /// Reverts [`Self::add_message`].
+    pub(crate) fn remove_message(&mut self, length: usize) {
+        self.resize(self.size - length - MESSAGE_OVERHEAD);
+    }
+
+    fn resize_within(&mut self, size: usize, limit: usize) -> bool {
         let change = |total: usize| {
             let new_total = total - self.size + size;
-            (new_total <= self.limit).then_some(new_total)
+            (new_total <= limit).then_some(new_total)
         };
         if self.total.try_update(Relaxed, Relaxed, change).is_err() {
             return false;

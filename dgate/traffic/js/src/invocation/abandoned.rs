@@ -50,6 +50,7 @@ impl Invocation {
         if has_other_work
             || self.has_shareable_operations()
             || self.engine.resources.socket_count() > 0
+            || self.call.module.sockets.listeners.any()
         {
             return;
         }

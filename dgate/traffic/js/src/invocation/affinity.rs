@@ -1,5 +1,6 @@
-//! Tracks which worker last used an engine with persistent sockets, so that the engine's I/O task
-//! can run on the same worker. Also detects when the engine's module version has been replaced.
+//! Tracks which worker last used an engine with persistent sockets or broadcast channels, so that
+//! the engine's tasks can run on the same worker. Also detects when the engine's module version has
+//! been replaced.
 
 use crate::engine::call::Call;
 use crate::engine::websockets::ModuleSockets;
@@ -7,6 +8,7 @@ use parking_lot::Mutex;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering::Relaxed};
 use std::sync::{Arc, OnceLock};
 use tokio::runtime::Handle;
+use tokio::sync::oneshot;
 
 /// The worker that last served a request with an engine, and the engine's module version.
 pub(super) struct WorkerAffinity {
@@ -15,6 +17,8 @@ pub(super) struct WorkerAffinity {
     /// Whether a request has used the engine since [`Self::take_was_used`].
     was_used: AtomicBool,
     version: OnceLock<Arc<ModuleSockets>>,
+    /// The worker of the task that delivers broadcasts. Dropping the sender ends the task.
+    pub(super) delivery: Mutex<Option<(Option<usize>, oneshot::Sender<()>)>>,
 }
 
 impl WorkerAffinity {
@@ -24,6 +28,7 @@ impl WorkerAffinity {
             runtime: Mutex::default(),
             was_used: AtomicBool::new(false),
             version: OnceLock::new(),
+            delivery: Mutex::default(),
         }
     }
 

@@ -111,12 +111,16 @@ impl Invocation {
         self.request_bodies = None;
     }
 
-    /// Whether a finished hook has left a read pending on a stream that the module may have kept.
-    fn reads_fetched_stream(&self) -> bool {
-        self.call.bodies.is_reading_fetched()
-            && !self.call.has_own_engine()
-            && self.finished_hook.is_some()
-            && self.call.exceeded.get().is_none()
+    /// Whether operations continue although nothing awaits them: those of broadcast listeners, and a
+    /// finished hook's read of a stream that the module may have kept.
+    fn has_lingering_work(&self) -> bool {
+        let call = &self.call;
+        let reads_fetched_stream = call.bodies.is_reading_fetched()
+            && !call.has_own_engine()
+            && self.finished_hook.is_some();
+        let serves_listeners =
+            call.has_run_listeners.load(Relaxed) && self.has_shareable_operations();
+        (reads_fetched_stream || serves_listeners) && call.exceeded.get().is_none()
     }
 
     /// Continues until the remaining operations are no longer needed.
@@ -229,10 +233,10 @@ impl Invocation {
             let ended = self.run_remaining().await;
             self.report_background(ended);
             drop(shutdown_guard);
-            // Only a later request could use these reads, so a shutdown does not wait for them.
-            if self.reads_fetched_stream() {
-                let reads = self.run_while_needed_or(Self::reads_fetched_stream);
-                let ended = Box::pin(reads).await;
+            // No request needs this work, so a shutdown does not wait for it.
+            if self.has_lingering_work() {
+                let work = self.run_while_needed_or(Self::has_lingering_work);
+                let ended = Box::pin(work).await;
                 self.report_background(ended);
             }
         }
@@ -355,7 +359,7 @@ impl Drop for Invocation {
                 return;
             }
         }
-        let has_work = self.is_needed() || self.reads_fetched_stream();
+        let has_work = self.is_needed() || self.has_lingering_work();
         let continues = has_work && tokio::runtime::Handle::try_current().is_ok();
         let remaining = continues.then(|| self.split_off_remaining());
         self.stop_awaiting();

@@ -308,6 +308,9 @@ impl EngineInstance {
         if self.resources.socket_lifetime == SocketLifetime::PerEngine && call.role == Role::Hook {
             self.affinity.record_request(call);
         }
+        if let Some(inbox) = self.resources.inbox.get() {
+            Invocation::ensure_delivery(self, inbox, call);
+        }
         for call in new_calls {
             Invocation::continue_for_engine(self, call);
         }

@@ -9,11 +9,13 @@
 //! - `fast_path` handles hooks that finish in their first entry.
 //! - `background` runs work that outlives the hook, and `abandoned` handles client disconnects.
 //! - `io_task` polls an engine's sockets and timers on the worker that `affinity` selects.
+//! - `broadcasts` delivers the messages of `BroadcastChannel`.
 //! - `garbage` collects between entries, and `neighbours` finds modules that delay others.
 
 mod abandoned;
 mod affinity;
 mod background;
+mod broadcasts;
 mod exports;
 mod fast_path;
 mod garbage;
@@ -306,9 +308,13 @@ impl Invocation {
                 && !self.call.settled.swap(false, Relaxed)
                 && !self.needs_stuck_check()
             {
+                if self.engine.resources.has_channels() {
+                    self.end_streams_without_broadcasts();
+                }
                 ready!(self.poll_wall(cx));
                 // A WebSocket has its own idle timeout, and so has the peer of a stream.
-                if self.call.serves_socket() || self.waits_for_peer() {
+                if self.call.serves_socket() || self.waits_for_peer() || self.waits_for_broadcasts()
+                {
                     self.call.restart_limits(self.age());
                     continue;
                 }

@@ -33,6 +33,11 @@ impl Operations {
         self.first.iter().chain(others).map(|started| started.id)
     }
 
+    pub(super) fn count_without_timers(&self) -> usize {
+        let all = self.first.iter().chain(self.others.iter().flatten());
+        all.filter(|started| !started.is_timer).count()
+    }
+
     /// Adds the `started` operations, polls all, and moves the finished ones to `ended`.
     pub(super) fn poll_all(
         &mut self,

@@ -18,6 +18,7 @@ use async_trait::async_trait;
 use dgate_core::internal::exchange::CustomFields;
 use dgate_core::units;
 use dgate_core::{BoxFuture, Exchange, Request, Response};
+use dgate_model::broadcast::Hub;
 use dgate_model::config::{Node, validate};
 use dgate_model::resource::Increment;
 use parking_lot::Mutex;
@@ -39,7 +40,7 @@ const POLL_INTERVAL: Duration = Duration::from_millis(1);
 /// A lazily built test gateway, with its stores and recorded output.
 pub(super) struct Gateway {
     pub(super) scope: FixtureScope,
-    namespace: String,
+    pub(super) namespace: String,
     options: Value,
     state: Arc<Collections>,
     /// Held while consumers run, so that a second `settled` cannot deliver the same messages.
@@ -227,6 +228,7 @@ pub(super) struct TestEnvironment {
     /// The log of the running test.
     log: Arc<Mutex<Vec<LogRecord>>>,
     running_hooks: AtomicUsize,
+    pub(super) broadcasts: Arc<Hub>,
     /// Each pending request to the document store holds a clone.
     store_requests: Arc<()>,
     metrics: Mutex<HashMap<CustomSeries, SeriesTotals>>,
@@ -251,6 +253,7 @@ impl TestEnvironment {
             gateway_log: Mutex::default(),
             log,
             running_hooks: AtomicUsize::new(0),
+            broadcasts: Arc::default(),
             store_requests: Arc::default(),
             metrics: Mutex::default(),
             log_fields: Mutex::default(),
@@ -336,6 +339,10 @@ impl HostEnvironment for TestEnvironment {
 
     fn hook_ended(&self) {
         self.running_hooks.fetch_sub(1, Relaxed);
+    }
+
+    fn broadcasts(&self) -> Option<Arc<Hub>> {
+        Some(self.broadcasts.clone())
     }
 
     fn counts_waiting_hooks(&self) -> bool {

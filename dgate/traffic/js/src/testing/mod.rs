@@ -425,6 +425,7 @@ impl FileContext {
             sockets: Arc::default(),
             services: self.services.clone(),
             cache: Cache::new(),
+            channel_scope: "test".into(),
             maps: self.maps.clone(),
             metrics: Arc::default(),
             failures: ModuleInfo::failure_rate_limit(),

@@ -5,6 +5,7 @@ use super::runner::{self, file_context};
 use super::{FileContext, mock_servers, upgrade};
 use crate::bridge::operation::FetchResponse;
 use crate::bridge::request::Request;
+use crate::builtins::broadcast::{Handle, channel_name};
 use crate::builtins::fake_clock;
 use crate::builtins::socket::{Connecting, handshake};
 use crate::builtins::state_request::{StateRequest, to_outcome};
@@ -45,6 +46,7 @@ pub(super) fn install<'js>(ctx: &Ctx<'js>, native: &Object<'js>) -> Result<()> {
     native.set("testIdle", Func::from(idle))?;
     native.set("testFetch", Func::from(fetch))?;
     native.set("testState", Func::from(state))?;
+    native.set("testChannel", Func::from(channel))?;
     native.set("testRunJob", Func::from(run_job))?;
     native.set("testLogs", Func::from(logs))?;
     native.set("testRecorded", Func::from(recorded))?;
@@ -229,6 +231,14 @@ fn state<'js>(
         "gateway.collection",
         |gateway, loaded| async move { Ok(to_outcome(gateway.document(&loaded, name, request).await)) },
     )
+}
+
+fn channel<'js>(ctx: Ctx<'js>, id: f64, name: rquickjs::String<'js>) -> Result<Handle> {
+    let gateway = find_gateway(&ctx, &*file_context(&ctx)?, id)?;
+    let hub = &gateway.environment.broadcasts;
+    let name = channel_name(&ctx, &name)?;
+    let port = vm(&ctx)?.open_channel_in(&ctx, hub, &gateway.namespace, &name)?;
+    Ok(port.into())
 }
 
 fn run_job(ctx: Ctx<'_>, id: f64, Text(module): Text, cron: Option<Text>) -> Result<Promise<'_>> {

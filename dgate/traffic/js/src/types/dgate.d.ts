@@ -1146,6 +1146,8 @@ declare module "dgate/test" {
      * `NAMESPACE/NAME`. Otherwise it can be a KV or queue binding from the wrangler file.
      */
     collection<T = unknown>(name: string): Collection<T>;
+    /** Opens a channel that exchanges messages with the `BroadcastChannel`s of this gateway's modules. */
+    channel(name: string): BroadcastChannel;
     /**
      * Runs a module's `scheduled` handler once, and waits for its `waitUntil` work. Rejects with the name and message
      * of the handler's exception.
@@ -1154,7 +1156,7 @@ declare module "dgate/test" {
     runJob(module: string, options?: { cron?: string }): Promise<void>;
     /**
      * Delivers the messages of queues until none is due. Also waits for `requestComplete` hooks and for the work that
-     * modules passed to `ctx.waitUntil`, but not for open WebSockets or response streams.
+     * modules passed to `ctx.waitUntil`, but not for open WebSockets, response streams or channels.
      */
     settled(): Promise<void>;
     /** Console output and exceptions of the modules, oldest first. */

@@ -120,3 +120,21 @@ interface MessageChannel {
   readonly port2: MessagePort;
 }
 declare var MessageChannel: { prototype: MessageChannel; new (): MessageChannel };
+
+/** Exchanges messages with all other channels of the same name in the namespace, on all engines and nodes. */
+interface BroadcastChannel extends EventTarget {
+  readonly name: string;
+  /** A channel with a listener stays open until `close()`. */
+  onmessage: ((this: BroadcastChannel, event: MessageEvent) => unknown) | null;
+  onmessageerror: ((this: BroadcastChannel, event: MessageEvent) => unknown) | null;
+  /** Sends a copy of at most 1 MiB, using `structuredClone` semantics. Delivery is at most once. */
+  postMessage(message: unknown): void;
+  close(): void;
+  addEventListener(
+    type: "message" | "messageerror",
+    listener: (this: BroadcastChannel, event: MessageEvent) => unknown,
+    options?: Parameters<EventTarget["addEventListener"]>[2],
+  ): void;
+  addEventListener(...args: Parameters<EventTarget["addEventListener"]>): void;
+}
+declare var BroadcastChannel: { prototype: BroadcastChannel; new (name: string): BroadcastChannel };

@@ -127,6 +127,8 @@ pub struct Compiler {
     /// Whether the application has obtained a [`Route`](super::Route). The route may outlive its
     /// snapshot, so upstreams are never retired.
     has_exported_routes: Arc<AtomicBool>,
+    #[cfg(not(feature = "js"))]
+    broadcasts: Arc<dgate_model::broadcast::Hub>,
     registry: Arc<Registry>,
     #[cfg(feature = "js")]
     engine: dgate_js::Engine,
@@ -233,6 +235,8 @@ impl Compiler {
             registry,
             #[cfg(feature = "js")]
             engine: dgate_js::Engine::new(),
+            #[cfg(not(feature = "js"))]
+            broadcasts: Arc::default(),
             globals,
             app_routes: Vec::new(),
             layer_host: Weak::new(),
@@ -285,6 +289,14 @@ impl Compiler {
     pub fn with_engine(mut self, engine: dgate_js::Engine) -> Self {
         self.engine = engine;
         self
+    }
+
+    /// The broadcast channels of modules.
+    pub fn broadcasts(&self) -> &Arc<dgate_model::broadcast::Hub> {
+        cfg_select! {
+            feature = "js" => self.engine.broadcasts(),
+            _ => &self.broadcasts,
+        }
     }
 
     /// The available plugins.

@@ -37,6 +37,7 @@ macro_rules! catalog {
 catalog! {
     dgate_backup_due_timestamp_seconds gauge Scrape "When the next scheduled backup is due; in the past while it fails.";
     dgate_backup_last_success_timestamp_seconds gauge Scrape "The time of the newest scheduled backup, or 0.";
+    dgate_broadcast_dropped_total counter Scrape "Broadcast messages that were dropped for an engine or for another gateway.";
     dgate_build_info gauge Process "Always 1, labeled with the gateway version.";
     dgate_cache_requests_total counter Scrape "Cache lookups, by result.";
     dgate_cache_size_bytes gauge Scrape "Memory used by cached responses.";

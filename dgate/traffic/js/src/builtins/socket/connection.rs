@@ -91,10 +91,11 @@ impl Connection {
     }
 
     /// Runs until either side closes, the connection is idle for `idle_timeout`, or `stop`
-    /// completes.
+    /// completes. The connection may be idle while `is_awaited` returns true.
     pub(super) async fn run(
         mut self,
         idle_timeout: Duration,
+        is_awaited: impl Fn() -> bool,
         stop: impl Future<Output = CloseStatus>,
     ) -> Closure {
         let mut stop = pin!(stop);
@@ -109,7 +110,9 @@ impl Connection {
                 () = sleep(idle) => {}
             }
             idle = idle_timeout.saturating_sub(self.transport.last_activity().elapsed());
-            if idle.is_zero() {
+            if idle.is_zero() && is_awaited() && !self.is_blocked {
+                idle = idle_timeout;
+            } else if idle.is_zero() {
                 break CloseCause::Forced(CloseStatus::new(
                     code::GOING_AWAY,
                     "the socket was idle",

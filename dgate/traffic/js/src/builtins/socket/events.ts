@@ -1,13 +1,25 @@
 // `MessageEvent` and `CloseEvent`, which a `WebSocket` dispatches.
 import { dictionary, tag, usv } from "dgate:idl";
 
+/** Creates the event for a cloned value. Unlike the constructor, it keeps `undefined`. */
+export let messageEvent: (type: string, data: unknown) => MessageEvent;
+
 export class MessageEvent extends Event {
-  readonly #data: unknown;
-  readonly #origin: string;
-  readonly #lastEventId: string;
+  #data: unknown = null;
+  readonly #origin: string = "";
+  readonly #lastEventId: string = "";
+
+  static {
+    messageEvent = (type, data) => {
+      const event = new MessageEvent(type);
+      event.#data = data;
+      return event;
+    };
+  }
 
   constructor(...args: [type: string, init?: MessageEventInit]) {
     super(...args);
+    if (args[1] === undefined) return;
     const { data = null, origin = "", lastEventId = "" } = dictionary(args[1], "event options");
     this.#data = data;
     this.#origin = usv(origin);

@@ -18,11 +18,6 @@ impl Limits {
         self.memory / 16
     }
 
-    /// Returns the maximum number of bytes queued for one receiver.
-    pub(super) fn max_socket_buffer(&self) -> usize {
-        self.memory / 4
-    }
-
     pub(super) fn socket_idle_timeout(&self) -> Duration {
         self.wall.saturating_mul(10)
     }
@@ -32,10 +27,5 @@ impl ModuleInfo {
     /// Acquires a connection permit, or returns `None` if the module has reached its limit.
     pub(in crate::builtins) fn count_socket(&self) -> Option<SocketReservation> {
         self.sockets.count_connection(self.limits.max_sockets())
-    }
-
-    /// Creates an empty reservation against the module's memory budget for messages.
-    pub(super) fn socket_buffer(&self) -> SocketReservation {
-        self.sockets.buffer(self.limits.memory)
     }
 }

@@ -3,7 +3,7 @@
 
 use crate::engine::call::Call;
 use crate::engine::module_info::ModuleInfo;
-use crate::engine::websockets::SocketReservation;
+use crate::engine::websockets::{HIGH_WATER_MARK, MESSAGE_OVERHEAD, SocketReservation};
 use parking_lot::Mutex;
 use std::collections::VecDeque;
 use std::sync::{Arc, Weak};
@@ -25,12 +25,6 @@ pub(super) mod code {
     pub(crate) const OVERLOADED: u16 = 1013;
     pub(crate) const BAD_GATEWAY: u16 = 1014;
 }
-
-/// The queue size in bytes above which the sender gets backpressure.
-const HIGH_WATER_MARK: usize = 64 * 1024;
-
-/// Added to each message's size, so that the number of empty messages is bounded too.
-const MESSAGE_OVERHEAD: usize = 64;
 
 /// The close code and reason for one direction of a link.
 #[derive(Clone)]
@@ -97,6 +91,8 @@ struct EndState {
     max_message: usize,
     /// Delivered after the queued messages.
     close_status: Option<CloseStatus>,
+    /// The task that waits for a message.
+    receiver: Option<Waker>,
 }
 
 impl EndState {
@@ -111,6 +107,12 @@ impl EndState {
         self.close_status.is_none() && self.buffer.size() > HIGH_WATER_MARK
     }
 
+    fn wake_receiver(&mut self) {
+        if let Some(receiver) = self.receiver.take() {
+            receiver.wake();
+        }
+    }
+
     fn discard_messages(&mut self) {
         self.messages = VecDeque::new();
         self.buffer.resize(0);
@@ -119,8 +121,7 @@ impl EndState {
 
 struct Link {
     sides: [EndState; 2],
-    max_buffer: usize,
-    /// The tasks to wake on any state change.
+    /// The tasks to wake on any state change, except for a new message.
     wakers: Vec<Waker>,
 }
 
@@ -134,6 +135,7 @@ impl Link {
 
     fn wake(&mut self) {
         self.wakers.drain(..).for_each(Waker::wake);
+        self.sides.iter_mut().for_each(EndState::wake_receiver);
     }
 }
 
@@ -153,10 +155,10 @@ impl LinkEnd {
             buffer: module.socket_buffer(),
             max_message: usize::MAX,
             close_status: None,
+            receiver: None,
         };
         let link = Link {
             sides: [side(), side()],
-            max_buffer: module.limits.max_socket_buffer(),
             wakers: Vec::new(),
         };
         Self {
@@ -236,19 +238,17 @@ impl LinkEnd {
     /// fail.
     pub(super) fn send(&self, message: Message) {
         let mut link = self.link.lock();
-        let max_buffer = link.max_buffer;
         let peer = &mut link.sides[self.peer_index()];
         if peer.close_status.is_some() {
             return;
         }
-        let size = peer.buffer.size() + message.len() + MESSAGE_OVERHEAD;
-        if size <= max_buffer && peer.buffer.resize(size) {
+        if peer.buffer.add_message(message.len()) {
             peer.messages.push_back(message);
-        } else {
-            peer.discard_messages();
-            for side in &mut link.sides {
-                side.close_status.get_or_insert_with(CloseStatus::overflow);
-            }
+            return peer.wake_receiver();
+        }
+        peer.discard_messages();
+        for side in &mut link.sides {
+            side.close_status.get_or_insert_with(CloseStatus::overflow);
         }
         link.wake();
     }
@@ -303,10 +303,11 @@ impl LinkEnd {
         let side = &mut link.sides[self.index];
         let was_congested = side.is_congested();
         let Some(message) = side.messages.pop_front() else {
-            return match &side.close_status {
-                Some(close_status) => Poll::Ready(Received::Closed(close_status.clone())),
-                None => link.wait(cx),
-            };
+            if let Some(close_status) = &side.close_status {
+                return Poll::Ready(Received::Closed(close_status.clone()));
+            }
+            side.receiver = Some(cx.waker().clone());
+            return Poll::Pending;
         };
         if message.len() > side.max_message {
             side.discard_messages();
@@ -317,8 +318,7 @@ impl LinkEnd {
             link.wake();
             return Poll::Ready(Received::Closed(CloseStatus::too_large()));
         }
-        let size = side.buffer.size() - message.len() - MESSAGE_OVERHEAD;
-        side.buffer.resize(size);
+        side.buffer.remove_message(message.len());
         if was_congested && !side.is_congested() {
             link.wake();
         }

@@ -38,7 +38,7 @@ pub(super) fn attach(
     end.claim_for_network();
     let connection = Connection::new(transport, end.clone(), call.socket_pings());
     tokio::spawn(async move {
-        connection.run(idle_timeout, pending()).await;
+        connection.run(idle_timeout, || false, pending()).await;
         drop(permit);
     });
     CloseOnDrop { end, call }

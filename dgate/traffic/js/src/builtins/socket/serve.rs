@@ -28,6 +28,7 @@ use http::header::{
 use rquickjs::{Class, Ctx, Exception, Result, Value};
 use std::future::poll_fn;
 use std::sync::Arc;
+use std::task::Poll;
 use std::time::Duration;
 use tokio::io::DuplexStream;
 use tokio::sync::watch;
@@ -153,8 +154,17 @@ fn keep_running<'js>(ctx: &Ctx<'js>, vm: &Vm<'js>, call: &Arc<Call>, end: LinkEn
         end,
         call: call.clone(),
     };
+    let channel = stream.clone();
     let (_, finished) = vm.start_timer(ctx, call, None, async move {
-        poll_fn(|cx| close_guard.end.poll_finished(cx)).await;
+        let end = &close_guard.end;
+        let was_cut = poll_fn(|cx| match end.poll_finished(cx) {
+            Poll::Ready(()) => Poll::Ready(false),
+            Poll::Pending => channel.poll_closed(cx),
+        });
+        if was_cut.await {
+            end.disconnect(CloseStatus::overflow());
+        }
+        poll_fn(|cx| end.poll_finished(cx)).await;
         drop(close_guard);
         drop(receiver);
         Outcome::Undefined
@@ -210,8 +220,9 @@ impl Client {
             }
         };
         let connection = Connection::new(transport, self.end.clone(), self.pings);
+        let has_listeners = || module.sockets.listeners.any();
         let closure = connection
-            .run(module.limits.socket_idle_timeout(), stop)
+            .run(module.limits.socket_idle_timeout(), has_listeners, stop)
             .await;
         if let Some(log) = &self.log {
             log.closed(closure.by, closure.code, &closure.reason, &self.completion);

@@ -41,6 +41,11 @@ let congested: Set<WebSocket> | undefined;
 /** Unlike `instanceof`, this does not load the class. */
 const isBlob = (value: unknown) => Object.prototype.toString.call(value) === "[object Blob]";
 
+function toMessage(data: unknown): string | ArrayBuffer | ArrayBufferView {
+  if (isBlob(data)) throw new TypeError("WebSocket: send() takes no Blob: send `await blob.bytes()`");
+  return data instanceof ArrayBuffer || ArrayBuffer.isView(data) ? data : usv(data);
+}
+
 /** Returns an open socket's native handle. Called from Rust. */
 export let handleOf: (socket: WebSocket) => Handle | undefined;
 export let isSocket: (value: unknown) => boolean;
@@ -137,17 +142,19 @@ export class WebSocket extends EventTarget {
   }
 
   send(...args: [data: unknown]) {
-    requireArguments(args, 1, "WebSocket.send");
+    const data = args[0];
+    if (data === undefined) requireArguments(args, 1, "WebSocket.send");
+    if (this.#state !== OPEN || !this.#isAccepted) this.#checkSendable();
+    this.#isCongested = this.#handle?.send(typeof data === "string" ? data : toMessage(data)) ?? false;
+    if (this.#isCongested) congested?.add(this);
+  }
+
+  #checkSendable() {
     this.#checkAccepted("send");
     if (this.#hasCalledClose) throw new TypeError("WebSocket: send() is not possible after close()");
     if (this.#state === CONNECTING) {
       throw new DOMException("WebSocket: wait for the event `open` before send()", "InvalidStateError");
     }
-    const [data] = args;
-    if (isBlob(data)) throw new TypeError("WebSocket: send() takes no Blob: send `await blob.bytes()`");
-    const isBinary = data instanceof ArrayBuffer || ArrayBuffer.isView(data);
-    this.#isCongested = this.#handle?.send(isBinary ? data : usv(data)) ?? false;
-    if (this.#isCongested) congested?.add(this);
   }
 
   close(rawCode?: number, rawReason?: string) {

@@ -25,8 +25,11 @@ use tungstenite::{Error, Message};
 /// Maximum size of one read from the stream, equal to the size of a TLS record.
 const READ_SIZE: usize = 16 * 1024;
 
-/// The initial size of the codec's buffers, which grow for larger messages.
+/// The codec's buffers may keep this size after a message.
 const BUFFER_SIZE: usize = 8 * 1024;
+
+/// The initial size of the codec's read buffer, which each idle connection keeps.
+const READ_BUFFER_SIZE: usize = 256;
 
 /// The maximum payload of a control frame (RFC 6455 §5.5).
 const MAX_CONTROL_PAYLOAD: usize = 125;
@@ -67,7 +70,7 @@ impl Transport {
     pub(super) fn new(io: Box<dyn Io>, prefetched: &[u8], role: Role, module: &ModuleInfo) -> Self {
         // `begin_frame` checks the sizes, because the codec would first buffer a whole fragment.
         let config = WebSocketConfig::default()
-            .read_buffer_size(BUFFER_SIZE)
+            .read_buffer_size(READ_BUFFER_SIZE)
             .write_buffer_size(BUFFER_SIZE)
             .max_message_size(None)
             .max_frame_size(None);

@@ -3,7 +3,7 @@
 // Messages are delivered in a microtask. A timer would be cancelled when its request ends, and a scheduler shared by
 // all requests would then wait for that message forever.
 import { requireArguments, tag } from "dgate:idl";
-import { MessageEvent } from "dgate:socket/events";
+import { messageEvent } from "dgate:socket/events";
 import { structuredClone } from "dgate:web/clone";
 
 type Handler = ((event: Event) => unknown) | null;
@@ -67,10 +67,7 @@ export class MessagePort extends EventTarget {
       return;
     }
     queueMicrotask(() => {
-      if (this.#isClosed) return;
-      // The `MessageEvent` constructor converts `undefined` data to `null`, so restore it.
-      const event = new MessageEvent("message", { data });
-      this.dispatchEvent(data === undefined ? Object.defineProperty(event, "data", { value: data }) : event);
+      if (!this.#isClosed) this.dispatchEvent(messageEvent("message", data));
     });
   }
 }

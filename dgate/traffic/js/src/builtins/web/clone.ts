@@ -69,7 +69,7 @@ function refuse(what: string): never {
 }
 
 /** Returns a buffer whose bytes are to be copied, a description, or `undefined` to copy only the properties. */
-function describe(value: object | symbol): ArrayBuffer | Description | undefined {
+export function describe(value: object | symbol): ArrayBuffer | Description | undefined {
   if (typeof value === "symbol") refuse(String(value));
   if (typeof value === "function") refuse("a function");
   // Only the proxy of an array gets here.

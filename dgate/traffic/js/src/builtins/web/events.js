@@ -101,7 +101,11 @@ export class CustomEvent extends Event {
   }
 }
 
-let hasListeners, addListener, dispatch;
+export let hasListeners, dispatch;
+let addListener;
+
+// The key of a method that a subclass of `EventTarget` may have. It is called when a listener is added or removed.
+export const LISTENERS_CHANGED = Symbol("listenersChanged");
 
 // A callback can be registered twice, with and without `capture`, so the capturing listener has a key of its own.
 let capturingKeys;
@@ -245,6 +249,7 @@ export class AbortSignal extends EventTarget {
     };
     listenersChanged = (target, type) => {
       if (type === "abort" && #aborted in target) target.#updateRetention();
+      else target[LISTENERS_CHANGED]?.();
     };
   }
 

@@ -6,7 +6,7 @@
 //! clock of `performance`, and `native.timeout(ms)` returns a promise. `native.prototypes` and
 //! `native.peekBody` are optional, and expose native classes such as `Request` for inspection.
 
-mod clone;
+pub(super) mod clone;
 mod deflate;
 mod encoding;
 #[cfg(any(test, dgate_fuzz))]

@@ -11,7 +11,7 @@ const noop = () => {};
 const pipes = () => load("dgate:pipe"), buffers = () => load("dgate:web/bytes");
 
 let makeController, makeReader;
-export let stateOf, nativeBodyOf, isDisturbed, isUnusable;
+export let stateOf, nativeBodyOf, isDisturbed, isUnusable, readOrOffer;
 
 // Calls the named function in `bytes.ts` if BYOB reads are pending.
 const withPulls = (stream, name) => (stream.pulls?.length > 0 ? buffers()[name](stream, stream.pulls) : null);
@@ -407,6 +407,21 @@ class PromisedRead {
   }
 }
 
+// Like `PromisedRead`, but keeps reading while `sink.offer` takes the chunks of a source without `pull`. That saves a
+// promise and two microtasks for each.
+class OfferedRead extends PromisedRead {
+  constructor(resolve, reject, reader, sink) {
+    super(resolve, reject);
+    this.reader = reader;
+    this.sink = sink;
+  }
+  chunk(value) {
+    const { source, queue, bytes } = this.reader.stream;
+    if (source?.wake === noop && !bytes && queue.items.length === 0 && this.sink.offer(value)) this.reader.requests.push(this);
+    else super.chunk(value);
+  }
+}
+
 const released = () => Promise.reject(new TypeError("the reader was released"));
 
 export class ReadableStreamDefaultReader {
@@ -416,6 +431,11 @@ export class ReadableStreamDefaultReader {
   }
   static {
     makeReader = (stream) => new ReadableStreamDefaultReader(stream.self);
+    readOrOffer = (instance, sink) => {
+      const reader = instance.#readerState, { promise, resolve, reject } = Promise.withResolvers();
+      read(reader, new OfferedRead(resolve, reject, reader, sink));
+      return promise;
+    };
   }
   get closed() {
     return this.#readerState.closed.promise;

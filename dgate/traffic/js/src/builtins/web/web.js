@@ -7,7 +7,7 @@ import "dgate:url";
 
 export { hrefOf, paramsFrom, urlWith } from "dgate:url";
 export { isSignal, newSignal, abortSignal, onAbort } from "dgate:events";
-export { readAll, streamFrom, isStream, isDisturbed, isLocked, isUnusable, nativeBodyOf } from "dgate:streams";
+export { readAll, readOrOffer, streamFrom, isStream, isDisturbed, isLocked, isUnusable, nativeBodyOf } from "dgate:streams";
 
 defineLazyGlobals("dgate:console", ["console"], false);
 defineLazyGlobals("dgate:console", ["reportError"], true);

@@ -26,6 +26,7 @@ type CreateWork = Box<dyn FnOnce(Arc<Call>) -> BoxFuture<'static, Outcome> + Sen
 pub(super) struct DeferredOperation {
     id: u64,
     module: usize,
+    is_timer: bool,
     create: CreateWork,
 }
 
@@ -154,21 +155,24 @@ impl<'js> Vm<'js> {
         let module = owner.module;
         let (promise, resolvers) = self.operation_promise(ctx, &owner)?;
         let id = options.id.unwrap_or_else(|| self.next_id());
+        let is_timer = options.abort.is_some();
         let pending = PendingOperation {
             promise: promise.clone(),
             resolvers,
             owner,
-            timer: options.abort.is_some() || options.socket.is_some(),
+            timer: is_timer || options.socket.is_some(),
             abort: options.abort,
             socket: options.socket,
         };
         self.pending.borrow_mut().insert(id, pending);
         match caller.zip(poller) {
-            Some((caller, poller)) => self.dispatch(&poller, id, create(caller)),
-            None => self
-                .deferred
-                .borrow_mut()
-                .push(DeferredOperation { id, module, create }),
+            Some((caller, poller)) => self.dispatch(&poller, id, is_timer, create(caller)),
+            None => self.deferred.borrow_mut().push(DeferredOperation {
+                id,
+                module,
+                is_timer,
+                create,
+            }),
         }
         Ok((id, promise))
     }
@@ -182,7 +186,13 @@ impl<'js> Vm<'js> {
         self.engine_call(module).unwrap_or_else(|| call.clone())
     }
 
-    fn dispatch(&self, poller: &Arc<Call>, id: u64, mut work: BoxFuture<'static, Outcome>) {
+    fn dispatch(
+        &self,
+        poller: &Arc<Call>,
+        id: u64,
+        is_timer: bool,
+        mut work: BoxFuture<'static, Outcome>,
+    ) {
         if self.resources.socket_lifetime == SocketLifetime::PerRequest {
             // Other requests must not keep this operation alive.
             let unshared = UnsharedOperation::start(poller);
@@ -191,15 +201,21 @@ impl<'js> Vm<'js> {
                 work.await
             });
         }
-        self.deliver(poller, StartedOperation { id, work });
+        self.deliver(poller, StartedOperation { id, work, is_timer });
     }
 
     /// Starts the deferred top-level operations when the first request enters the engine.
     #[cold]
     pub(super) fn start_deferred(&self, initiator: &Arc<Call>) {
-        for DeferredOperation { id, module, create } in self.deferred.take() {
+        for DeferredOperation {
+            id,
+            module,
+            is_timer,
+            create,
+        } in self.deferred.take()
+        {
             let poller = self.poller(module, initiator);
-            self.dispatch(&poller, id, create(poller.clone()));
+            self.dispatch(&poller, id, is_timer, create(poller.clone()));
         }
     }
 }

@@ -4,8 +4,10 @@
 //!
 //! `labels` propagates async context through promises, `owners` attributes running code to
 //! requests, `long_lived` starts sockets and timers, `broken` detects permanently failed
-//! clients, and `stuck` finds promises that can never settle.
+//! clients, `broadcasts` calls the listeners of `BroadcastChannel`, and `stuck` finds promises that
+//! can never settle.
 
+pub(crate) mod broadcasts;
 mod broken;
 mod labels;
 mod long_lived;
@@ -33,6 +35,7 @@ use super::resources::EngineResources;
 use super::source_maps::SourceMaps;
 use super::states::RetainedStates;
 use crate::engine::invoke::Invoke;
+use broadcasts::Channels;
 use futures_util::future::{AbortHandle, BoxFuture};
 use labels::Labels;
 use long_lived::DeferredOperation;
@@ -62,6 +65,17 @@ struct PendingOperation<'js> {
     timer: bool,
     /// The ID of the socket that the operation uses.
     socket: Option<u64>,
+}
+
+/// What an operation waits for, and what happens to its promise if it is cancelled.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum OperationKind {
+    /// I/O. The promise is rejected.
+    Work,
+    /// Time. The promise is rejected.
+    Sleep,
+    /// Time. The promise never settles.
+    Timer,
 }
 
 /// An operation whose invocation has ended.
@@ -178,6 +192,7 @@ pub(crate) struct Vm<'js> {
     origins: PromiseOrigins<'js>,
     pub(crate) resources: Arc<EngineResources>,
     deferred: RefCell<Vec<DeferredOperation>>,
+    channels: Channels<'js>,
     /// The promises that were still pending after loading. Tracked only in engines with persistent
     /// sockets.
     top_level_promises: RefCell<Vec<Value<'js>>>,
@@ -242,6 +257,7 @@ impl<'js> Vm<'js> {
             origins: PromiseOrigins::default(),
             resources,
             deferred: RefCell::default(),
+            channels: Channels::default(),
             top_level_promises: RefCell::default(),
             optional_exports: RefCell::default(),
             top_level,
@@ -380,7 +396,17 @@ impl<'js> Vm<'js> {
         _: &Call,
         work: impl Future<Output = Outcome> + Send + 'static,
     ) -> Result<(u64, Promise<'js>)> {
-        self.begin(ctx, None, false, None, Box::pin(work))
+        self.begin(ctx, None, OperationKind::Work, None, Box::pin(work))
+    }
+
+    /// Like [`Self::start`], for a delay.
+    pub(crate) fn start_sleep(
+        &self,
+        ctx: &Ctx<'js>,
+        _: &Call,
+        delay: impl Future<Output = Outcome> + Send + 'static,
+    ) -> Result<(u64, Promise<'js>)> {
+        self.begin(ctx, None, OperationKind::Sleep, None, Box::pin(delay))
     }
 
     /// Like [`Self::start`], for an operation that [`Self::cancel`] can end.
@@ -390,7 +416,7 @@ impl<'js> Vm<'js> {
         _: &Call,
         work: impl Future<Output = Outcome> + Send + 'static,
     ) -> Result<(u64, Promise<'js>)> {
-        self.abortable(ctx, None, false, work)
+        self.abortable(ctx, None, OperationKind::Work, work)
     }
 
     /// Like [`Self::start`], for an internal timer. If the timer is cancelled, its promise never
@@ -402,19 +428,19 @@ impl<'js> Vm<'js> {
         id: Option<u64>,
         work: impl Future<Output = Outcome> + Send + 'static,
     ) -> Result<(u64, Promise<'js>)> {
-        self.abortable(ctx, id, true, work)
+        self.abortable(ctx, id, OperationKind::Timer, work)
     }
 
     fn abortable(
         &self,
         ctx: &Ctx<'js>,
         id: Option<u64>,
-        timer: bool,
+        kind: OperationKind,
         work: impl Future<Output = Outcome> + Send + 'static,
     ) -> Result<(u64, Promise<'js>)> {
         let (work, abort) = futures_util::future::abortable(work);
         let work = Box::pin(async move { work.await.unwrap_or(Outcome::Undefined) });
-        self.begin(ctx, id, timer, Some(abort), work)
+        self.begin(ctx, id, kind, Some(abort), work)
     }
 
     fn next_id(&self) -> u64 {
@@ -436,7 +462,7 @@ impl<'js> Vm<'js> {
         &self,
         ctx: &Ctx<'js>,
         id: Option<u64>,
-        timer: bool,
+        kind: OperationKind,
         abort: Option<AbortHandle>,
         work: BoxFuture<'static, Outcome>,
     ) -> Result<(u64, Promise<'js>)> {
@@ -448,12 +474,13 @@ impl<'js> Vm<'js> {
             resolvers,
             owner,
             abort,
-            timer,
+            timer: kind == OperationKind::Timer,
             socket: None,
         };
         self.pending.borrow_mut().insert(id, pending);
         if let Some(call) = &*self.current.borrow() {
-            self.deliver(call, StartedOperation { id, work });
+            let is_timer = kind != OperationKind::Work;
+            self.deliver(call, StartedOperation { id, work, is_timer });
         }
         Ok((id, promise))
     }

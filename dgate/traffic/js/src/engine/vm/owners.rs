@@ -56,6 +56,13 @@ pub(super) struct Owners {
     pub(super) socket: Cell<Option<u64>>,
 }
 
+/// Why another call takes over.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Switch {
+    Job,
+    Broadcast,
+}
+
 /// Summarizes the call switches during an entry.
 #[derive(Default)]
 pub(crate) struct EntrySummary {
@@ -136,10 +143,28 @@ impl<'js> Vm<'js> {
             // The previous call exhausted its CPU budget before this job started.
             self.after_interrupt();
         }
-        let call = owner.call.upgrade().filter(|call| self.may_run(call));
+        let call = self.active_call(owner);
         if let Some(call) = call.or_else(|| self.engine_call(owner.module)) {
             self.switch_to(call);
         }
+    }
+
+    /// Like [`Self::switch_to_owner`], with fresh limits for a broadcast. Returns whether the owner
+    /// is still active.
+    pub(super) fn switch_to_listener(&self, owner: &Owner) -> bool {
+        let call = self.active_call(owner);
+        let is_active = call.is_some();
+        if let Some(call) = call.or_else(|| self.engine_call(owner.module)) {
+            if call.role == Role::Detached {
+                call.has_run_listeners.store(true, Relaxed);
+            }
+            self.switch_call(call, Switch::Broadcast);
+        }
+        is_active
+    }
+
+    pub(super) fn active_call(&self, owner: &Owner) -> Option<Arc<Call>> {
+        owner.call.upgrade().filter(|call| self.may_run(call))
     }
 
     /// Runs a listener and its jobs on behalf of `call`, then switches back to the initiator.
@@ -169,12 +194,12 @@ impl<'js> Vm<'js> {
 
     fn switch_to(&self, call: Arc<Call>) {
         if self.owner_id() != call.id {
-            self.switch_call(call);
+            self.switch_call(call, Switch::Job);
         }
     }
 
     /// Charges the current call for its time, and starts the clock for the next one.
-    fn switch_call(&self, next: Arc<Call>) {
+    fn switch_call(&self, next: Arc<Call>, reason: Switch) {
         let Some(previous) = self.current.replace(Some(next.clone())) else {
             return;
         };
@@ -185,7 +210,10 @@ impl<'js> Vm<'js> {
             .initiator
             .take()
             .unwrap_or_else(|| previous.clone());
-        if previous.id != initiator.id && previous.role != Role::Engine {
+        if reason == Switch::Broadcast {
+            // The previous listener has run no job, so its task has nothing to notice.
+            next.record_broadcast();
+        } else if previous.id != initiator.id && previous.role != Role::Engine {
             // Wake the call's task, so that it notices the effects of this code.
             previous.waker.wake();
         }
@@ -274,7 +302,7 @@ impl<'js> Vm<'js> {
         let Some(next) = self.engine_call(call.module.index) else {
             return;
         };
-        self.switch_call(next.clone());
+        self.switch_call(next.clone(), Switch::Job);
         let grace = owners.grace.get().unwrap_or(GRACE_PERIOD);
         owners.grace.set(Some(grace));
         self.clock.switch_call(next.module.index, grace);
@@ -287,6 +315,9 @@ impl<'js> Vm<'js> {
         self.mark_stack();
         if !self.deferred.borrow().is_empty() {
             self.start_deferred(call);
+        }
+        if self.channels.has_waiting() {
+            self.start_waiting_channels(call);
         }
     }
 

@@ -77,6 +77,22 @@ impl Encoder {
     }
 }
 
+/// Decodes a value if it is a string, which needs no [`Builder`].
+pub(in crate::builtins) fn decode_string<'js>(
+    ctx: &Ctx<'js>,
+    bytes: &[u8],
+) -> Result<Option<Value<'js>>> {
+    match bytes
+        .strip_prefix(&[VERSION])
+        .map(postcard::take_from_bytes)
+    {
+        Some(Ok((Wire::String(text), []))) => Ok(Some(
+            OwnedJsValue::string_from_bytes(ctx, text)?.into_value(),
+        )),
+        _ => Ok(None),
+    }
+}
+
 /// Passes the tokens of `bytes` to `builder`. Any bytes are safe to decode.
 pub(super) fn decode<'c, 'js>(
     ctx: &'c Ctx<'js>,

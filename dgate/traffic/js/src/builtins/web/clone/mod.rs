@@ -13,6 +13,7 @@ use crate::engine::raw::light::{AtomRef, OwnedJsValue};
 use crate::engine::raw::{bytes_array, copy_bytes};
 use builder::Builder;
 use encoding::Encoder;
+pub(in crate::builtins) use encoding::decode_string;
 use rquickjs::function::Func;
 use rquickjs::{Ctx, Error, Function, Object, Result, TypedArray, Value};
 
@@ -59,16 +60,26 @@ fn clone<'js>(
     builder.finish()
 }
 
-/// Returns `None` if the value takes more than `limit` bytes.
 fn serialize<'js>(
     ctx: Ctx<'js>,
     value: Value<'js>,
     limit: usize,
     describe: Function<'js>,
 ) -> Result<Option<TypedArray<'js, u8>>> {
+    let bytes = encode(&ctx, &value, limit, &describe)?;
+    bytes.map(|bytes| bytes_array(&ctx, &bytes)).transpose()
+}
+
+/// Returns `None` if the value takes more than `limit` bytes.
+pub(in crate::builtins) fn encode<'js>(
+    ctx: &Ctx<'js>,
+    value: &Value<'js>,
+    limit: usize,
+    describe: &Function<'js>,
+) -> Result<Option<Vec<u8>>> {
     let mut encoder = Encoder::new();
-    let walked = walker::walk(&ctx, &value, &describe, |token| {
-        encoder.push(&ctx, token)?;
+    let walked = walker::walk(ctx, value, describe, |token| {
+        encoder.push(ctx, token)?;
         // The bytes are outside the engine's memory limit, so stop as soon as they are too many.
         if encoder.bytes.len() > limit {
             return Err(Error::Allocation);
@@ -79,7 +90,7 @@ fn serialize<'js>(
         return Ok(None);
     }
     walked?;
-    bytes_array(&ctx, &encoder.bytes).map(Some)
+    Ok(Some(encoder.bytes))
 }
 
 fn deserialize<'js>(
