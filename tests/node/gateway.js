@@ -72,7 +72,10 @@ export async function configured(config = {}, env = {}) {
       if (!response.ok) throw new Error(`${method} ${path}: ${text}`);
       return text && JSON.parse(text);
     },
+    logged,
     stop,
+    /** Begins a graceful shutdown. */
+    terminate: () => child.kill("SIGTERM"),
     async restart(changed = config) {
       await stop();
       config = changed;
