@@ -22,6 +22,8 @@ function versionCommand(peer: Peer): [string, string] {
       return [program(peer), "--version"];
     case "BullMQ":
       return ["redis-server", "--version"];
+    case "Node":
+      return [process.execPath, "--version"];
   }
 }
 
@@ -53,12 +55,16 @@ function luaVersions(): string {
   return stdout || "Lua (unknown version)";
 }
 
+function packageVersion(name: string): string {
+  return JSON.parse(readFileSync(`${PACKAGES}/${name}/package.json`, "utf8")).version;
+}
+
 function describePeer(peer: Peer): string {
   const number = version(...versionCommand(peer));
   if (peer === "BullMQ") {
-    const manifest = JSON.parse(readFileSync(`${PACKAGES}/bullmq/package.json`, "utf8"));
-    return `BullMQ ${manifest.version} with Node.js ${process.versions.node} and Redis ${number}`;
+    return `BullMQ ${packageVersion("bullmq")} with Node.js ${process.versions.node} and Redis ${number}`;
   }
+  if (peer === "Node") return `Node.js ${number} with ws ${packageVersion("ws")}`;
   return peer === "Lua" ? `nginx ${number} with ${luaVersions()}` : `${peer} ${number}`;
 }
 

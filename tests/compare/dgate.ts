@@ -1,5 +1,6 @@
 // Builds DGate's configuration and command line for a benchmark scenario.
 
+import { ROOM_MODULE } from "./broadcast.ts";
 import { bundle } from "./bundle.ts";
 import type { Fixture } from "./fixture.ts";
 import { PLUGINS } from "./plugins.ts";
@@ -82,6 +83,12 @@ const QUEUE_RESOURCES = {
   routes: [{ name: "fn", paths: ["/**"], modules: ["fn"] }],
 };
 
+const ROOM_RESOURCES = {
+  // The default allows 4,096 WebSockets.
+  modules: [{ name: "fn", source: ROOM_MODULE, limits: { memory: "512MiB" } }],
+  routes: [{ name: "fn", paths: ["/**"], modules: ["fn"] }],
+};
+
 /** Writes the configuration and returns the command line. `limits` applies to the scenario's modules. */
 export function dgate(binary: string, fixture: Fixture, setup: Setup, limits?: object): string[] {
   const hasQueue = setup.backlog !== undefined;
@@ -111,6 +118,7 @@ export function dgate(binary: string, fixture: Fixture, setup: Setup, limits?: o
       routes: routes(setup),
       consumers: consumers(setup),
       ...(hasQueue && QUEUE_RESOURCES),
+      ...(setup.room && ROOM_RESOURCES),
     },
   };
   // JSON is valid YAML. Most users write YAML, so the memory measurement must include that parser.

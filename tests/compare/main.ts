@@ -35,7 +35,7 @@ import { allowedCores } from "./usage.ts";
 const TARGET = process.env.CARGO_TARGET_DIR ?? "target";
 const DEFAULT_REQUESTS = 5000;
 
-const HELP = `Compare DGate with nginx, HAProxy, Caddy, Traefik, nginx with Lua, workerd, and BullMQ with Redis
+const HELP = `Compare DGate with nginx, HAProxy, Caddy, Traefik, nginx with Lua, workerd, BullMQ with Redis, and Node.js
 
 Usage: just compare [OPTIONS] [SCENARIO]...
 

@@ -5,6 +5,7 @@ import { execFileSync } from "node:child_process";
 import { copyFileSync, mkdirSync, readFileSync, rmSync } from "node:fs";
 import { join } from "node:path";
 import { setTimeout } from "node:timers/promises";
+import { broadcast } from "./broadcast.ts";
 import { check, checkWithRetries } from "./check.ts";
 import { type HeldConnection, openIdle, openStalled, sendSequentially } from "./clients.ts";
 import { dgate, RESOURCE_FACTORIES } from "./dgate.ts";
@@ -139,6 +140,7 @@ const MEASUREMENTS: Record<Scenario["measures"], (context: RunContext) => Promis
   route: (context) => changes(context, "route"),
   consumer: (context) => changes(context, "consumer"),
   queue,
+  broadcast,
   restart: projectRestart,
   deploy,
   test: projectTest,

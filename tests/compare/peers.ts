@@ -233,11 +233,11 @@ function workerd(fixture: Fixture, setup: Setup): string[] {
   return [program("workerd"), "serve", fixture.write("workerd.capnp", configuration)];
 }
 
-function bullmq(fixture: Fixture): string[] {
+function nodeProgram(fixture: Fixture, name: string): string[] {
   symlinkSync(PACKAGES, join(fixture.folder, "node_modules"));
   // If Node.js removed the types itself, that would count as startup time.
-  const script = execFileSync(`${PACKAGES}/.bin/esbuild`, ["tests/compare/bullmq.ts"], { encoding: "utf8" });
-  return [process.execPath, fixture.write("bullmq.mjs", script), fixture.http, fixture.redis];
+  const script = execFileSync(`${PACKAGES}/.bin/esbuild`, [`tests/compare/${name}.ts`], { encoding: "utf8" });
+  return [process.execPath, fixture.write(`${name}.mjs`, script), fixture.http];
 }
 
 export const PEERS: Record<Peer, (fixture: Fixture, setup: Setup) => string[]> = {
@@ -247,5 +247,6 @@ export const PEERS: Record<Peer, (fixture: Fixture, setup: Setup) => string[]> =
   Traefik: traefik,
   Lua: lua,
   workerd,
-  BullMQ: bullmq,
+  BullMQ: (fixture) => [...nodeProgram(fixture, "bullmq"), fixture.redis],
+  Node: (fixture) => nodeProgram(fixture, "node-room"),
 };

@@ -7,6 +7,7 @@ const METRICS = {
   user: { title: "User time per request, in µs", digits: 1 },
   operation: { title: "CPU per chunk or clone, in µs", digits: 1 },
   message: { title: "CPU per message, for its send and its delivery, in µs", digits: 1 },
+  delivery: { title: "CPU per message and member, in µs", digits: 1 },
   instructions: { title: "Instructions per request", digits: 0 },
   latency: { title: "99th percentile of the latency of proxied requests, in ms", digits: 1 },
   startup: { title: "Startup time, in ms", digits: 0 },
@@ -15,6 +16,7 @@ const METRICS = {
   memory: { title: "Resident memory (PSS), in MiB", digits: 1 },
   private: { title: "Private memory (anonymous PSS), in MiB", digits: 1 },
   held: { title: "Memory per connection or download (RssAnon), in KiB", digits: 0 },
+  member: { title: "Memory per member (RssAnon), in KiB", digits: 1 },
   change: { title: "CPU per change, in ms", digits: 2 },
 };
 type Metric = keyof typeof METRICS;

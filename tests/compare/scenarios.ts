@@ -3,7 +3,7 @@
 
 import { ARTICLE, BOOKINGS, FEED, ORDER, PUSH, QUERY, ROOMS, TOKEN, USER_AGENT } from "./samples.ts";
 
-export const PEER_NAMES = ["nginx", "HAProxy", "Caddy", "Traefik", "Lua", "workerd", "BullMQ"] as const;
+export const PEER_NAMES = ["nginx", "HAProxy", "Caddy", "Traefik", "Lua", "workerd", "BullMQ", "Node"] as const;
 export type Peer = (typeof PEER_NAMES)[number];
 export type Gateway = "DGate" | Peer;
 export type Fn = "hello" | "modify" | "compute" | "fetch";
@@ -29,6 +29,13 @@ export type Worker =
  */
 export type Neighbour = { kind: "function" | "flood"; ms: number } | { kind: "handshakes" } | { kind: "garbage" };
 
+/** A room whose `posters` each post one message, and then wait until all members have received them. */
+export interface Room {
+  client: "websocket" | "events";
+  members: number;
+  posters: number;
+}
+
 /** The gateway features that a scenario enables. By default, every path is proxied to the upstream. */
 export interface Setup {
   log?: boolean;
@@ -47,6 +54,7 @@ export interface Setup {
   neighbour?: Neighbour;
   /** Runs a durable queue, with this number of delayed messages. */
   backlog?: number;
+  room?: Room;
   /** Serves the modules of `PROJECT`. DGate receives them with `dgate apply`. */
   project?: boolean;
   routes?: number;
@@ -63,6 +71,7 @@ export interface Scenario extends Setup {
    * - `route`, `consumer`: the CPU time of creating such a resource.
    * - `latency`: the 99th percentile of proxied requests beside the `neighbour`.
    * - `queue`: a restart, and the CPU time of a message.
+   * - `broadcast`: the CPU time of a delivery to one member of the `room`, and the memory of a member.
    * - `restart`, `deploy`, `test`, `rotation`: the CPU time of that task in a project.
    */
   measures:
@@ -76,6 +85,7 @@ export interface Scenario extends Setup {
     | "consumer"
     | "latency"
     | "queue"
+    | "broadcast"
     | "restart"
     | "deploy"
     | "test"
@@ -269,6 +279,19 @@ const QUEUES: Scenario[] = [
   queue("queue-backlog", "a durable queue with 100,000 delayed messages", 100_000),
 ];
 
+function broadcast(name: string, description: string, room: Room): Scenario {
+  return proxy(`room-${name}`, description, { measures: "broadcast", room, peers: ["Node"], response: {} });
+}
+
+const BROADCASTS: Scenario[] = [
+  broadcast("ws", "1,000 WebSockets", { client: "websocket", members: 1000, posters: 1 }),
+  broadcast("ws-busy", "1,000 WebSockets, 10 posters", { client: "websocket", members: 1000, posters: 10 }),
+  broadcast("ws-10k", "10,000 WebSockets", { client: "websocket", members: 10_000, posters: 1 }),
+  broadcast("sse", "1,000 event streams", { client: "events", members: 1000, posters: 1 }),
+  broadcast("sse-busy", "1,000 event streams, 10 posters", { client: "events", members: 1000, posters: 10 }),
+  broadcast("sse-10k", "10,000 event streams", { client: "events", members: 10_000, posters: 1 }),
+];
+
 /** The modules of the project scenarios. Only `stripe` has no scenario of its own. */
 export const PROJECT: Worker[] = [
   "hono",
@@ -389,6 +412,7 @@ export const SCENARIOS: Scenario[] = [
   ...BUILT_INS,
   ...PROJECT_TASKS,
   ...QUEUES,
+  ...BROADCASTS,
   ...LATENCY,
   proxy("memory", "memory after startup", { measures: "memory" }),
   proxy("memory-routes", "memory with 5,000 routes", {
@@ -413,6 +437,7 @@ export const GROUPS = new Map([
   ["built-ins", namesOf(BUILT_INS)],
   ["project", namesOf(PROJECT_TASKS)],
   ["queues", namesOf(QUEUES)],
+  ["broadcasts", namesOf(BROADCASTS)],
   ["production", namesOf(PRODUCTION)],
   [
     "manual",
@@ -421,7 +446,7 @@ export const GROUPS = new Map([
       ...namesOf(PRODUCTION),
       ...["fn-modify", "fn-chain", "fn-middleware"],
       ...FUNCTIONS,
-      ...namesOf([...BUILT_INS, ...PROJECT_TASKS, ...QUEUES]),
+      ...namesOf([...BUILT_INS, ...PROJECT_TASKS, ...QUEUES, ...BROADCASTS]),
       ...namesOf(LATENCY),
     ],
   ],
