@@ -5,7 +5,7 @@
 //! creates a *revision* in the history.
 
 use super::dry_run::DryRun;
-use super::queues::Committed;
+use super::queues::QueueChanges;
 use super::record::{Record, millis};
 use super::revisions::NewRevision;
 use super::sources::Sources;
@@ -170,6 +170,15 @@ impl Ledger {
             None => Swept::default(),
         };
         tombstoned.append(&mut writes.tombstoned);
+        let queue_changes = QueueChanges {
+            index,
+            at: millis(entry.at),
+            state: &after,
+            resources: resource_changes,
+            expired: &expired,
+            is_replicated,
+        };
+        let summaries = self.write_summaries(&mut batch, &queue_changes, writes.documents())?;
         sources.write(&mut batch)?;
         // `Ledger::apply` reads no clock, because it promises identical stores.
         if entry.index.is_none() || is_replicated {
@@ -188,14 +197,8 @@ impl Ledger {
                 .get(key)
                 .is_some_and(|stored| Arc::ptr_eq(stored, compiled_from))
         });
-        let committed = Committed {
-            index,
-            state: &after,
-            resources: &applied.changes[..resource_count],
-            expired: &expired,
-            is_replicated,
-        };
-        self.queues.record(&committed, writes.documents());
+        self.queues
+            .record(&queue_changes, summaries, writes.documents());
         self.committed.store(after);
         inner.meta = meta;
         if let Some(file) = file {

@@ -59,6 +59,8 @@ pub const INVENTORY: &[(Item, BackupPolicy)] = &[
     (Keys("source_records/"), Rebuilt),
     (Keys("expiry/"), Rebuilt),
     (Keys("owned/"), Rebuilt),
+    (Keys("due/"), Rebuilt),
+    (Keys("queue/"), Rebuilt),
     (Keys("revision/"), HISTORY),
     (Keys("change/"), HISTORY),
     // An active rollout is restored as aborted, because its candidate must be evaluated again.

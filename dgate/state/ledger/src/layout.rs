@@ -19,6 +19,8 @@ pub(super) const RESOURCES: &str = "resource/";
 pub(super) const REVISIONS: &str = "revision/";
 pub(super) const CHANGES: &str = "change/";
 const DOCUMENTS: &str = "document/";
+/// An index of the messages that have a due time. Each node maintains its own.
+const DUE_TIMES: &str = "due/";
 const EXPIRIES: &str = "expiry/";
 /// The declarations of this node's configuration file. Not replicated.
 pub(super) const FILE: &str = "file/";
@@ -28,6 +30,8 @@ pub(super) const HAD_FILE: &[u8] = b"had_file";
 const OWNED: &str = "owned/";
 /// The position of the last applied entry in the cluster log.
 pub(super) const POSITION: &[u8] = b"position";
+/// The totals of each queue. Each node maintains its own.
+pub(super) const QUEUE_SUMMARIES: &str = "queue/";
 /// Tombstones for deleted documents that this node has not yet removed. Not replicated.
 pub(super) const REMOVALS: &str = "removal/";
 pub(super) const ROLLOUTS: &str = "rollout/";
@@ -178,6 +182,30 @@ pub(super) fn expiries_until(at: u64) -> (Vec<u8>, Vec<u8>) {
 /// Extracts the document key from an expiry index key.
 pub(super) fn document_key_from_expiry(text: &[u8]) -> Option<Key> {
     document_key(text.get(EXPIRIES.len() + 8..)?)
+}
+
+pub(super) fn queue_summary(queue: &Key) -> Vec<u8> {
+    format!("{QUEUE_SUMMARIES}{}\0{}", queue.namespace, queue.name).into_bytes()
+}
+
+/// The prefix of a queue's entries in the due index.
+pub(super) fn due_index(namespace: &str, queue: &str) -> Vec<u8> {
+    format!("{DUE_TIMES}{namespace}\0{queue}\0").into_bytes()
+}
+
+/// The key of a message's entry in the due index. `at` is a Unix timestamp in milliseconds.
+pub(super) fn due(at: u64, message: &Key) -> Vec<u8> {
+    let (queue, id) = message.place();
+    let mut key = due_index(&message.namespace, queue);
+    key.extend(at.to_be_bytes());
+    key.extend(id.as_bytes());
+    key
+}
+
+/// Returns the time and the ID in the part of a [`due`] key that follows its [`due_index`].
+pub(super) fn due_entry(text: &[u8]) -> Option<(u64, &str)> {
+    let (at, id) = text.split_first_chunk()?;
+    Some((u64::from_be_bytes(*at), std::str::from_utf8(id).ok()?))
 }
 
 /// The first key after all keys with this prefix.

@@ -21,7 +21,7 @@
 //!   (`sealed_records.rs`).
 //! - **Expired documents** are hidden from readers, and deleted by entries that a timer commits
 //!   (`sweep`).
-//! - **A queue** is a collection with an in-memory index of its messages (`queues`).
+//! - **A queue** is a collection whose messages are indexed by due time (`queues`).
 //! - **A rollout** is part of the state, and each action on it is an entry (`rollouts`). A state
 //!   transition adds an event to an outbox in the rollout's record (`notifications.rs`). A thread
 //!   on the leader posts the event and removes it with another entry.

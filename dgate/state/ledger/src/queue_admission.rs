@@ -56,7 +56,7 @@ impl Ledger {
             let Some(limit) = state.queue(&queue).map(|queue| queue.max_messages()) else {
                 continue;
             };
-            if !self.has_room(&queue, &ids, limit)? {
+            if !self.has_room(&queue, &ids, limit, entry.at)? {
                 return Err(Rejection::QueueFull { queue, limit });
             }
         }

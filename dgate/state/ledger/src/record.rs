@@ -341,14 +341,25 @@ impl DocumentHead {
         Ownership::from_stored(self.owner.as_ref(), self.file.as_ref())
     }
 
-    /// Returns the document's keys in the expiry and owner indexes.
+    pub(super) fn is_dead(&self) -> bool {
+        self.delivery.as_ref().is_some_and(|delivery| delivery.dead)
+    }
+
+    /// Returns a message's due time in milliseconds, unless it is a dead letter.
+    pub(super) fn due(&self) -> Option<u64> {
+        let delivery = self.delivery.as_ref().filter(|delivery| !delivery.dead)?;
+        delivery.due.map(millis)
+    }
+
+    /// Returns the document's keys in the expiry, owner and due indexes.
     pub(super) fn indexes(&self, key: &Key) -> impl Iterator<Item = Vec<u8>> + use<> {
         let expiry = self.expires_at.map(|at| layout::expiry(millis(at), key));
         let owned = self
             .owner
             .as_ref()
             .map(|owner| layout::owned(&owner.name, key));
-        expiry.into_iter().chain(owned)
+        let due = self.due().map(|at| layout::due(at, key));
+        expiry.into_iter().chain(owned).chain(due)
     }
 }
 

@@ -312,11 +312,14 @@ impl Shared {
     }
 }
 
-/// Deletes a document and its expiry index entry.
+/// Deletes a document and its entries in the expiry and due indexes.
 pub(super) fn delete(batch: &mut Batch, key: &Key, head: &DocumentHead) {
     batch.delete(layout::document(key));
     if let Some(at) = head.expires_at {
         batch.delete(layout::expiry(millis(at), key));
+    }
+    if let Some(at) = head.due() {
+        batch.delete(layout::due(at, key));
     }
 }
 

@@ -185,7 +185,7 @@ fn assert_restored_according_to_policy(before: &StoredValues, after: &StoredValu
             (_, BackupPolicy::Excluded(_)) => {}
             // These contain revision numbers, which a restore changes. `history.rs` compares the
             // rest.
-            (Item::Keys("rollout/") | Item::Field("manual_changes"), _) => {
+            (Item::Keys("rollout/" | "queue/") | Item::Field("manual_changes"), _) => {
                 assert!(restored.is_some(), "{location:?}")
             }
             _ if SEALED_FIELDS.contains(&location.field.as_str()) => {
@@ -222,6 +222,8 @@ async fn store_one_item_of_every_kind(node: &Process) {
     let dead_letter =
         json!({"data": 3, "delivery": {"attempts": 2, "error": "down", "dead": true}});
     put_ok(node, "document/default/q/dead", dead_letter).await;
+    let delayed = json!({"data": 4, "delivery": {"due": "2099-01-01T00:00:00Z"}});
+    put_ok(node, "document/default/q/delayed", delayed).await;
 
     // A manual change to an owned resource, a rollout, a cache purge, and all plugin records.
     admin_ok(

@@ -1,41 +1,15 @@
-//! The in-memory index of one queue, which orders its messages by due time. It holds no bodies.
-//! Times are Unix timestamps in milliseconds.
+//! The in-memory index of one queue, which orders the messages that are ready or nearly due. It holds
+//! no bodies. Times are Unix timestamps in milliseconds.
 
 use crate::record::{DocumentHead, millis};
-use dgate_model::resource::queue::{MAX_BATCH_BYTES, MessageState};
+use dgate_model::resource::queue::MAX_BATCH_BYTES;
 use std::collections::{BTreeSet, HashMap, HashSet};
 use std::sync::Arc;
 use std::time::Duration;
-use time::OffsetDateTime;
 
 /// Concurrent entries and the nodes of a cluster disagree about the time by less than this. A message
 /// that was written further in the future shows that the clock was set back.
-const CLOCK_TOLERANCE_MS: u64 = 5000;
-
-/// The messages of a queue.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct Backlog {
-    /// Includes the messages that are being delivered.
-    pub ready: u64,
-    pub delayed: u64,
-    pub dead: u64,
-    /// The size of the ready and delayed messages.
-    pub bytes: u64,
-    /// When the oldest ready message became due.
-    pub oldest_due: Option<u64>,
-    /// How many messages have expired since this process started.
-    pub expired: u64,
-}
-
-impl Backlog {
-    /// The time since the oldest ready message became due.
-    pub fn age(&self, now: OffsetDateTime) -> Duration {
-        Duration::from_millis(
-            self.oldest_due
-                .map_or(0, |due| millis(now).saturating_sub(due)),
-        )
-    }
-}
+pub(super) const CLOCK_TOLERANCE_MS: u64 = 5000;
 
 /// A version of a message. The order is that of delivery.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -63,9 +37,17 @@ pub enum NextBatch {
     None,
 }
 
+#[derive(Clone, Copy, PartialEq)]
+enum Stage {
+    Delayed,
+    Ready,
+    /// The message has expired, and waits for a sweep.
+    Withheld,
+}
+
 struct Message {
     position: Position,
-    state: MessageState,
+    stage: Stage,
     written_at: u64,
     attempts: u32,
     bytes: usize,
@@ -76,53 +58,57 @@ pub(super) struct Index {
     messages: HashMap<Arc<str>, Message>,
     ready: BTreeSet<Position>,
     delayed: BTreeSet<Position>,
-    bytes: u64,
     /// An upper bound of `written_at` among the delayed messages.
     latest_write: u64,
-    pub(super) expired: u64,
 }
 
 impl Index {
-    pub(super) fn count(&self) -> u64 {
-        self.messages.len() as u64
+    pub(super) fn ready_count(&self) -> u64 {
+        self.ready.len() as u64
     }
 
-    pub(super) fn revision_of(&self, id: &str) -> Option<u64> {
-        Some(self.messages.get(id)?.position.revision)
+    pub(super) fn withheld_count(&self) -> u64 {
+        (self.messages.len() - self.ready.len() - self.delayed.len()) as u64
     }
 
-    /// Adds a message, or replaces its earlier version.
+    pub(super) fn oldest_due(&self) -> Option<u64> {
+        self.ready.first().map(|first| first.due)
+    }
+
+    /// Adds a message that is no dead letter. One that the index has keeps its corrected due time.
     pub(super) fn insert(&mut self, id: &str, head: &DocumentHead, bytes: usize) {
-        self.remove(id);
-        let delivery = head.delivery.clone().unwrap_or_default();
+        if self.messages.contains_key(id) {
+            return;
+        }
         let written_at = millis(head.updated_at);
         // A message without a due time is ready whatever the clock says.
-        let state = match delivery.due {
-            _ if delivery.dead => MessageState::Dead,
-            Some(_) => MessageState::Delayed,
-            None => MessageState::Ready,
+        let stage = match head.due() {
+            Some(_) => Stage::Delayed,
+            None => Stage::Ready,
         };
         let position = Position {
-            due: delivery.due.map_or(written_at, millis),
+            due: head.due().unwrap_or(written_at),
             revision: head.revision,
             id: id.into(),
         };
         self.add(Message {
             position,
-            state,
+            stage,
             written_at,
-            attempts: delivery.attempts,
+            attempts: head
+                .delivery
+                .as_ref()
+                .map_or(0, |delivery| delivery.attempts),
             bytes,
         });
     }
 
     fn add(&mut self, message: Message) {
-        if message.state == MessageState::Delayed {
+        if message.stage == Stage::Delayed {
             self.latest_write = self.latest_write.max(message.written_at);
         }
-        if let Some(positions) = self.positions_mut(message.state) {
+        if let Some(positions) = self.positions_mut(message.stage) {
             positions.insert(message.position.clone());
-            self.bytes += message.bytes as u64;
         }
         self.messages.insert(message.position.id.clone(), message);
     }
@@ -135,25 +121,34 @@ impl Index {
         }
     }
 
+    /// Keeps this version of a message out of all batches.
+    pub(super) fn withhold(&mut self, id: &str, revision: u64) {
+        if let Some(mut message) = self.take(id) {
+            if message.position.revision == revision {
+                message.stage = Stage::Withheld;
+            }
+            self.add(message);
+        }
+    }
+
     fn take(&mut self, id: &str) -> Option<Message> {
         let message = self.messages.remove(id)?;
-        if let Some(positions) = self.positions_mut(message.state) {
+        if let Some(positions) = self.positions_mut(message.stage) {
             positions.remove(&message.position);
-            self.bytes -= message.bytes as u64;
         }
         Some(message)
     }
 
-    fn positions_mut(&mut self, state: MessageState) -> Option<&mut BTreeSet<Position>> {
-        match state {
-            MessageState::Ready => Some(&mut self.ready),
-            MessageState::Delayed => Some(&mut self.delayed),
-            MessageState::Dead => None,
+    fn positions_mut(&mut self, stage: Stage) -> Option<&mut BTreeSet<Position>> {
+        match stage {
+            Stage::Ready => Some(&mut self.ready),
+            Stage::Delayed => Some(&mut self.delayed),
+            Stage::Withheld => None,
         }
     }
 
     /// Makes the messages ready that are due at `now`.
-    fn advance(&mut self, now: u64) {
+    pub(super) fn advance(&mut self, now: u64) {
         if self.latest_write > now + CLOCK_TOLERANCE_MS {
             self.restart_future_delays(now);
         }
@@ -161,7 +156,7 @@ impl Index {
             && let Some(position) = self.delayed.pop_first()
         {
             if let Some(message) = self.messages.get_mut(&position.id) {
-                message.state = MessageState::Ready;
+                message.stage = Stage::Ready;
             }
             self.ready.insert(position);
         }
@@ -184,25 +179,13 @@ impl Index {
         }
     }
 
-    pub(super) fn backlog(&mut self, now: u64) -> Backlog {
-        self.advance(now);
-        let ready = self.ready.len() as u64;
-        let delayed = self.delayed.len() as u64;
-        Backlog {
-            ready,
-            delayed,
-            dead: self.count() - ready - delayed,
-            bytes: self.bytes,
-            oldest_due: self.ready.first().map(|first| first.due.min(now)),
-            expired: self.expired,
-        }
-    }
-
-    /// Selects from the messages that the changesets up to `durable` have written.
+    /// Selects from the messages that the changesets up to `durable` have written. `unread_due` is
+    /// when the first message may be due that the index lacks.
     pub(super) fn next_batch(
         &mut self,
         rules: &BatchRules<'_>,
         durable: u64,
+        unread_due: Option<u64>,
         now: u64,
     ) -> NextBatch {
         self.advance(now);
@@ -237,7 +220,7 @@ impl Index {
             return NextBatch::Now(batch);
         }
         let next_due = self.delayed.first().map(|first| first.due);
-        let next = deadline.into_iter().chain(next_due).min();
+        let next = deadline.into_iter().chain(next_due).chain(unread_due).min();
         next.map_or(NextBatch::None, |next| {
             NextBatch::After(Duration::from_millis(next - now))
         })

@@ -1,25 +1,31 @@
 //! Queues: collections whose documents are messages.
 //!
-//! The store is the only truth. Each node keeps an `Index` of each queue in memory, which it loads
-//! on first use, and which every commit updates. The dispatcher of `dgate-control` takes its batches
-//! from the index, and is woken when new messages have become durable.
+//! The store is the only truth. Besides the messages, it holds each queue's `summary`, and an index of
+//! the messages that have a due time. Each node keeps the messages that are ready or nearly due in an
+//! `index` in memory, which `loading` fills and every commit updates. The dispatcher of `dgate-control`
+//! takes its batches from there, and is woken when changes have become durable.
 
 mod index;
+mod loading;
+mod summary;
 #[cfg(test)]
 mod tests;
 
 pub use super::queue_command::{Attempt, Outcome, QueueCommand, SentMessage};
-pub use index::{Backlog, BatchRules, NextBatch, Position};
+pub use index::{BatchRules, NextBatch, Position};
+pub(super) use summary::QueueChanges;
 
 use super::newer_documents::collection_of;
 use super::record::{Versions, millis};
-use super::{Change, Ledger, LedgerError, layout};
-use dgate_model::resource::{Key, Kind, State};
-use index::Index;
+use super::{Change, Ledger, LedgerError};
+use dgate_model::resource::{Key, Kind};
+use loading::LoadingIndex;
 use parking_lot::{MappedMutexGuard, Mutex, MutexGuard};
 use std::collections::{BTreeMap, HashMap};
 use std::sync::atomic::{AtomicU64, Ordering::SeqCst};
 use std::thread::Thread;
+use std::time::Duration;
+use summary::Summaries;
 use time::OffsetDateTime;
 
 const LOG_TARGET: &str = "dgate::ledger::queues";
@@ -27,9 +33,45 @@ const LOG_TARGET: &str = "dgate::ledger::queues";
 pub(crate) const DELIVERY_WITHOUT_QUEUE: &str =
     "only a message in a queue has `delivery`: remove it";
 
-/// Commits wait while an index reads this many messages, or this many bytes.
-const PAGE_MESSAGES: usize = 1000;
-const PAGE_BYTES: usize = 4 << 20;
+/// The messages of a queue.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Backlog {
+    /// Includes the messages that are being delivered.
+    pub ready: u64,
+    pub delayed: u64,
+    pub dead: u64,
+    /// The size of the ready and delayed messages.
+    pub bytes: u64,
+    /// When the oldest ready message became due.
+    pub oldest_due: Option<u64>,
+    /// How many messages have expired since this process started.
+    pub expired: u64,
+}
+
+impl Backlog {
+    fn new(queue: &mut LoadingIndex, now: u64) -> Self {
+        queue.index.advance(now);
+        let ready = queue.index.ready_count();
+        let dead = queue.summary.dead;
+        let others = ready + dead + queue.index.withheld_count();
+        Self {
+            ready,
+            delayed: queue.summary.count().saturating_sub(others),
+            dead,
+            bytes: queue.summary.bytes,
+            oldest_due: queue.index.oldest_due().map(|due| due.min(now)),
+            expired: queue.expired,
+        }
+    }
+
+    /// The time since the oldest ready message became due.
+    pub fn age(&self, now: OffsetDateTime) -> Duration {
+        Duration::from_millis(
+            self.oldest_due
+                .map_or(0, |due| millis(now).saturating_sub(due)),
+        )
+    }
+}
 
 /// A message for a consumer.
 pub struct Message {
@@ -52,35 +94,6 @@ pub(super) struct Queues {
     dispatcher: Mutex<Option<Thread>>,
 }
 
-struct LoadingIndex {
-    index: Index,
-    /// The first store key that has not been read, or `None` when the index is complete.
-    unread: Option<Vec<u8>>,
-}
-
-impl LoadingIndex {
-    fn new(queue: &Key) -> Self {
-        Self {
-            index: Index::default(),
-            unread: Some(key_prefix(queue)),
-        }
-    }
-}
-
-fn key_prefix(queue: &Key) -> Vec<u8> {
-    layout::documents(Some(&queue.namespace), Some(&queue.name))
-}
-
-/// What a commit has changed, as far as queues are concerned.
-pub(super) struct Committed<'a> {
-    pub(super) index: u64,
-    pub(super) state: &'a State,
-    pub(super) resources: &'a [Change],
-    pub(super) expired: &'a [Key],
-    /// Whether a cluster has committed the entry, which makes it durable without this node's disk.
-    pub(super) is_replicated: bool,
-}
-
 impl Queues {
     pub(super) fn new(applied: u64) -> Self {
         Self {
@@ -91,60 +104,67 @@ impl Queues {
         }
     }
 
-    /// Updates the indexes. The caller holds the ledger's lock.
+    /// Updates the indexes after a commit that has stored `summaries`. The caller holds the ledger's
+    /// lock.
     pub(super) fn record<'a>(
         &self,
-        commit: &Committed<'_>,
+        commit: &QueueChanges<'_>,
+        summaries: Summaries,
         documents: impl Iterator<Item = (&'a Key, &'a Versions)>,
     ) {
-        for Change { key, .. } in commit.resources {
-            if key.kind == Kind::Collection && commit.state.queue(key).is_none() {
+        for Change { op, key } in commit.resources {
+            let is_gone = || *op == "delete" || commit.state.queue(key).is_none();
+            if key.kind == Kind::Collection && is_gone() {
                 self.indexes.lock().remove(key);
             }
         }
-        let queue_of = |document: &Key| {
-            let collection = collection_of(document);
-            commit.state.queue(&collection).map(|_| collection)
-        };
-        // A migration turns a collection with documents into a queue.
-        let mut changed = commit.resources.iter();
-        let mut has_messages = changed.any(|change| commit.state.queue(&change.key).is_some());
-        for (key, versions) in documents {
-            let Some(queue) = queue_of(key) else { continue };
-            let (_, id) = key.place();
-            let index = &mut self.index(&queue).index;
-            match &versions.current {
-                Some(record) => index.insert(id, &record.head, record.data.len()),
-                None => index.remove(id),
+        if summaries.is_empty() {
+            return;
+        }
+        let mut indexes = self.indexes.lock();
+        for (queue, summary) in summaries {
+            if let Some(index) = indexes.get_mut(&queue) {
+                index.summary = summary;
+            } else {
+                let index = LoadingIndex::new(&queue, summary);
+                indexes.insert(queue, index);
             }
-            has_messages |= versions.current.is_some();
+        }
+        for (key, Versions { current, .. }) in documents {
+            if let Some(index) = indexes.get_mut(&collection_of(key)) {
+                index.update(key.place().1, current.as_deref(), commit.at);
+            }
         }
         let mut expired = BTreeMap::<Key, u64>::new();
         for key in commit.expired {
-            let Some(queue) = queue_of(key) else { continue };
-            self.index(&queue).index.remove(key.place().1);
-            *expired.entry(queue).or_default() += 1;
+            let queue = collection_of(key);
+            if let Some(index) = indexes.get_mut(&queue) {
+                index.update(key.place().1, None, commit.at);
+                index.expired += 1;
+                *expired.entry(queue).or_default() += 1;
+            }
         }
+        drop(indexes);
         for (queue, messages) in expired {
-            self.index(&queue).index.expired += messages;
             tracing::warn!(target: LOG_TARGET, namespace = queue.namespace, queue = queue.name, messages, "messages expired before they were delivered");
         }
-        if has_messages {
-            self.written.store(commit.index, SeqCst);
-            if commit.is_replicated {
-                self.mark_durable(commit.index);
-            }
+        self.written.store(commit.index, SeqCst);
+        if commit.is_replicated {
+            self.mark_durable(commit.index);
         }
     }
 
-    /// Forgets all indexes, because a snapshot has replaced the store. The caller holds the ledger's
-    /// lock.
-    pub(super) fn reset(&self, applied: u64) {
-        for (queue, loading) in self.indexes.lock().iter_mut() {
-            let expired = loading.index.expired;
-            *loading = LoadingIndex::new(queue);
-            loading.index.expired = expired;
+    /// Starts all indexes again, because a snapshot has replaced the store. The caller holds the
+    /// ledger's lock.
+    pub(super) fn reset(&self, applied: u64, summaries: Summaries) {
+        let mut indexes = self.indexes.lock();
+        let earlier = std::mem::take(&mut *indexes);
+        for (queue, summary) in summaries {
+            let mut index = LoadingIndex::new(&queue, summary);
+            index.expired = earlier.get(&queue).map_or(0, |earlier| earlier.expired);
+            indexes.insert(queue, index);
         }
+        drop(indexes);
         self.written.store(applied, SeqCst);
         self.durable.store(applied, SeqCst);
         self.wake_dispatcher();
@@ -170,20 +190,8 @@ impl Queues {
         }
     }
 
-    fn index(&self, queue: &Key) -> MappedMutexGuard<'_, LoadingIndex> {
-        MutexGuard::map(self.indexes.lock(), |indexes| {
-            let entry = indexes.entry(queue.clone());
-            entry.or_insert_with(|| LoadingIndex::new(queue))
-        })
-    }
-
-    /// Runs `read` on a queue's index, unless that is incomplete.
-    fn with_loaded<T>(&self, queue: &Key, read: impl FnOnce(&mut Index) -> T) -> Option<T> {
-        let mut indexes = self.indexes.lock();
-        let loaded = indexes
-            .get_mut(queue)
-            .filter(|index| index.unread.is_none())?;
-        Some(read(&mut loaded.index))
+    fn index(&self, queue: &Key) -> Option<MappedMutexGuard<'_, LoadingIndex>> {
+        MutexGuard::try_map(self.indexes.lock(), |indexes| indexes.get_mut(queue)).ok()
     }
 }
 
@@ -197,18 +205,31 @@ impl Ledger {
         self.queues.wake_dispatcher();
     }
 
-    /// Counts the messages of a queue. The first call for a queue blocks while it reads them.
+    /// The last changeset that has changed a queue.
+    pub fn last_queue_change(&self) -> u64 {
+        self.queues.written.load(SeqCst)
+    }
+
+    /// The changes of queues up to this changeset survive a crash.
+    pub fn last_durable_queue_change(&self) -> u64 {
+        self.queues.durable.load(SeqCst)
+    }
+
+    /// Counts the messages of a queue. Blocks while it reads the ready ones that are not in memory.
     ///
     /// # Errors
     /// The store cannot be read.
     pub fn backlog(&self, queue: &Key, now: OffsetDateTime) -> Result<Backlog, LedgerError> {
-        self.with_index(queue, |index| index.backlog(millis(now)))
+        let now = millis(now);
+        let is_loaded = |index: &LoadingIndex| index.is_loaded(now);
+        self.with_index(queue, now, is_loaded, |index| Backlog::new(index, now))
     }
 
     /// Like [`Self::backlog`], but returns `None` instead of blocking.
     pub fn loaded_backlog(&self, queue: &Key, now: OffsetDateTime) -> Option<Backlog> {
-        self.queues
-            .with_loaded(queue, |index| index.backlog(millis(now)))
+        let now = millis(now);
+        let mut index = self.queues.index(queue)?;
+        index.is_loaded(now).then(|| Backlog::new(&mut index, now))
     }
 
     /// Whether a queue stays within `limit` if it gets the messages that it does not have yet.
@@ -217,12 +238,23 @@ impl Ledger {
         queue: &Key,
         ids: &[&str],
         limit: u64,
+        now: OffsetDateTime,
     ) -> Result<bool, LedgerError> {
-        self.with_index(queue, |index| {
-            let new = ids.iter().filter(|id| index.revision_of(id).is_none());
-            let new = new.count() as u64;
-            new == 0 || index.count() + new <= limit
-        })
+        let count = self.with_index(queue, millis(now), |_| true, |index| index.summary.count())?;
+        let mut room = limit.saturating_sub(count);
+        if ids.len() as u64 <= room {
+            return Ok(true);
+        }
+        for id in ids {
+            let key = Key::document(&queue.namespace, &queue.name, id);
+            if self.stored_message(&key)?.is_none() {
+                let Some(left) = room.checked_sub(1) else {
+                    return Ok(false);
+                };
+                room = left;
+            }
+        }
+        Ok(true)
     }
 
     /// Selects the next batch from the durable messages of a queue.
@@ -235,8 +267,12 @@ impl Ledger {
         rules: &BatchRules<'_>,
         now: OffsetDateTime,
     ) -> Result<NextBatch, LedgerError> {
-        self.with_index(queue, |index| {
-            index.next_batch(rules, self.queues.durable.load(SeqCst), millis(now))
+        let now = millis(now);
+        let is_loaded = |index: &LoadingIndex| index.is_loaded(now);
+        self.with_index(queue, now, is_loaded, |loading| {
+            let durable = self.last_durable_queue_change();
+            let unread_due = loading.next_unread_due();
+            loading.index.next_batch(rules, durable, unread_due, now)
         })
     }
 
@@ -256,11 +292,9 @@ impl Ledger {
             let record = self.live_record(&key, now)?;
             let Some(record) = record.filter(|record| record.head.revision == *revision) else {
                 // An expired message would be selected again and again until it is swept.
-                self.queues.with_loaded(queue, |index| {
-                    if index.revision_of(id) == Some(*revision) {
-                        index.remove(id);
-                    }
-                });
+                if let Some(mut loading) = self.queues.index(queue) {
+                    loading.index.withhold(id, *revision);
+                }
                 continue;
             };
             messages.push(Message {
@@ -272,46 +306,5 @@ impl Ledger {
             });
         }
         Ok(messages)
-    }
-
-    /// Runs `read` on a queue's complete index. Anything but a queue has an empty one.
-    fn with_index<T>(&self, queue: &Key, read: impl Fn(&mut Index) -> T) -> Result<T, LedgerError> {
-        loop {
-            if let Some(result) = self.queues.with_loaded(queue, &read) {
-                return Ok(result);
-            }
-            // No commit may come between reading a page and indexing it.
-            let inner = self.inner.lock();
-            if self.committed().queue(queue).is_none() {
-                return Ok(read(&mut Index::default()));
-            }
-            self.load_page(queue)?;
-            MutexGuard::unlock_fair(inner);
-        }
-    }
-
-    fn load_page(&self, queue: &Key) -> Result<(), LedgerError> {
-        let Some(from) = self.queues.index(queue).unread.clone() else {
-            return Ok(());
-        };
-        let mut page = Vec::new();
-        let mut page_bytes = 0;
-        let mut unread = None;
-        let end = layout::prefix_end(&key_prefix(queue));
-        self.scan_documents(&from, &end, &mut |key, record, bytes| {
-            if page.len() == PAGE_MESSAGES || page_bytes > PAGE_BYTES {
-                unread = Some(layout::document(&key));
-                return Ok(false);
-            }
-            page_bytes += bytes.len();
-            page.push((key, record.head, super::record::data_length(bytes)));
-            Ok(true)
-        })?;
-        let mut loading = self.queues.index(queue);
-        for (key, head, bytes) in page {
-            loading.index.insert(key.place().1, &head, bytes);
-        }
-        loading.unread = unread;
-        Ok(())
     }
 }

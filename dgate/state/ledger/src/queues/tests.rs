@@ -1,10 +1,12 @@
 //! Tests the index and the commands of queues, with entries at chosen times.
 
+use super::loading::PAGE_MESSAGES;
 use super::*;
-use crate::{ChangeSet, Codec, Command, Entry, Options, Rejection, clock};
+use crate::record::DocumentRecord;
+use crate::{ChangeSet, Codec, Command, Entry, Op, Options, Rejection, clock, layout};
 use dgate_model::config::Node;
 use dgate_model::resource::{Increment, read_bundle, rfc3339};
-use dgate_store::{MemoryStore, Store};
+use dgate_store::{Batch, MemoryStore, Store};
 use serde_json::{Value, json};
 use std::collections::HashSet;
 use std::sync::Arc;
@@ -109,6 +111,32 @@ impl Gateway {
             attempts: attempts.collect(),
         }))
         .unwrap();
+    }
+
+    fn sweep(&self) {
+        let mut sweep = Entry::now(ChangeSet::default(), Options::default());
+        sweep.sweep_until = Some(millis(self.now));
+        self.commit(sweep).unwrap();
+    }
+
+    fn install_in(&self, other: &Self) {
+        let mut lines = Vec::new();
+        let mut add = |line: &str| {
+            lines.push(Ok(line.to_owned()));
+            true
+        };
+        self.ledger.copy(&mut add).unwrap();
+        let mut lines = lines.into_iter().skip(1);
+        other.ledger.replace(&mut lines, Vec::new()).unwrap();
+    }
+
+    fn key_count(&self, prefix: &str) -> usize {
+        let mut count = 0;
+        let scanned = self.ledger.scan(prefix.as_bytes(), &mut |_, _| {
+            count += 1;
+            Ok(())
+        });
+        scanned.map(|()| count).unwrap()
     }
 
     /// The ready, delayed and dead messages.
@@ -247,9 +275,9 @@ fn ttl_starts_when_due_ignores_retries_and_spares_dead_letters() {
     gateway.settle(&gateway.take(1), &retried(Duration::ZERO));
     assert_eq!(gateway.due_ids(), ["retried"]);
     gateway.now += HOUR * 2;
-    let mut sweep = Entry::now(ChangeSet::default(), Options::default());
-    sweep.sweep_until = Some(millis(gateway.now));
-    gateway.commit(sweep).unwrap();
+    assert!(gateway.due_ids().is_empty());
+    assert_eq!(gateway.counts("jobs"), [0, 0, 1]);
+    gateway.sweep();
     assert_eq!(gateway.counts("jobs"), [0, 0, 1]);
     assert_eq!(
         gateway
@@ -268,6 +296,7 @@ fn keeps_delays_when_a_fast_clock_is_corrected() {
     gateway.send(&["now"], Duration::ZERO).unwrap();
     gateway.send(&["later"], HOUR).unwrap();
     gateway.now -= HOUR * 1000;
+    gateway.restart();
     assert_eq!(gateway.due_ids(), ["now"]);
     gateway.settle(&gateway.take(1), &retried(HOUR * 2));
     gateway.now += HOUR;
@@ -295,6 +324,128 @@ fn rebuilds_the_index_after_a_restart() {
         gateway.ledger.backlog(&queue("jobs"), gateway.now).unwrap(),
         before
     );
+}
+
+#[test]
+fn reads_a_delayed_message_only_when_it_is_nearly_due() {
+    let mut gateway = Gateway::new(json!({}));
+    gateway.send(&["a"], Duration::ZERO).unwrap();
+    gateway.send(&["b"], HOUR).unwrap();
+    gateway.settle(&gateway.take(1), &Outcome::Acknowledged);
+    gateway.send(&["c"], Duration::ZERO).unwrap();
+    let mut damage = Batch::new();
+    damage.put(layout::document(&Key::document("n", "jobs", "b")), "?");
+    gateway.store.write(damage).unwrap();
+    gateway.restart();
+    assert_eq!(gateway.counts("jobs"), [1, 1, 0]);
+    assert_eq!(gateway.due_ids(), ["c"]);
+    let when_due = gateway.ledger.backlog(&queue("jobs"), gateway.now + HOUR);
+    assert!(when_due.is_err());
+}
+
+#[test]
+fn finds_more_than_a_page_of_messages_with_one_due_time() {
+    let mut gateway = Gateway::new(json!({}));
+    let ids = Vec::from_iter((0..2 * PAGE_MESSAGES + 1).map(|n| n.to_string()));
+    let ids = Vec::from_iter(ids.iter().map(String::as_str));
+    gateway.send(&ids, HOUR).unwrap();
+    assert_eq!(gateway.counts("jobs"), [0, ids.len() as u64, 0]);
+    gateway.now += HOUR;
+    assert_eq!(gateway.counts("jobs"), [ids.len() as u64, 0, 0]);
+}
+
+#[test]
+fn a_queue_that_is_created_again_starts_empty() {
+    for is_one_changeset in [false, true] {
+        let mut gateway = Gateway::new(json!({}));
+        // One commit cannot delete this many, so a tombstone hides the rest.
+        let ids = Vec::from_iter((0..PAGE_MESSAGES).map(|n| n.to_string()));
+        let ids = Vec::from_iter(ids.iter().map(String::as_str));
+        gateway.send(&ids, HOUR).unwrap();
+        gateway.send(&["ready"], Duration::ZERO).unwrap();
+        let jobs = gateway.ledger.committed().get(&queue("jobs")).cloned();
+        let creation = ChangeSet::put(jobs.unwrap().spec.clone());
+        let cascade = Options {
+            cascade: true,
+            ..Options::default()
+        };
+        let mut change = creation.clone();
+        change.ops.insert(0, Op::Delete(queue("jobs")));
+        if !is_one_changeset {
+            let deletion = Entry::now(ChangeSet::delete(queue("jobs")), cascade.clone());
+            gateway.commit(deletion).unwrap();
+            assert_eq!(gateway.key_count("queue/"), 1);
+            change = creation;
+        }
+        gateway.commit(Entry::now(change, cascade)).unwrap();
+        gateway.send(&["999"], HOUR * 2).unwrap();
+        gateway.now += HOUR;
+        assert_eq!(gateway.counts("jobs"), [0, 1, 0]);
+        gateway.ledger.remove_deleted(HOUR);
+        assert_eq!(gateway.key_count("due/"), 1);
+    }
+}
+
+/// Compares the counts and the order with the documents after each random step.
+#[test]
+fn agrees_with_the_documents_across_restarts_snapshots_and_expiry() {
+    let mut random = fastrand::Rng::with_seed(178);
+    let mut gateway = Gateway::new(json!({"ttl": "10m"}));
+    let mut other = Gateway::new(json!({}));
+    for step in 0..1500 {
+        let delay = Duration::from_secs([0, 0, 3, 30, 900][random.usize(..5)]);
+        match random.u8(..14) {
+            0..6 => {
+                let id = random.u8(..60).to_string();
+                gateway.send(&[&id], delay).unwrap();
+            }
+            6 => gateway.settle(&gateway.take(2), &Outcome::Acknowledged),
+            7 | 8 => gateway.settle(&gateway.take(2), &retried(delay)),
+            9 => gateway.settle(&gateway.take(1), &exhausted(None)),
+            10 | 11 => {
+                gateway.now += delay / 4 + Duration::from_secs(1);
+                gateway.sweep();
+            }
+            12 => gateway.restart(),
+            _ => {
+                gateway.install_in(&other);
+                other.now = gateway.now;
+                std::mem::swap(&mut gateway, &mut other);
+            }
+        }
+        let mut expected = Backlog::default();
+        let mut ready = Vec::new();
+        let mut dated = 0;
+        let prefix = layout::documents(Some("n"), Some("jobs"));
+        let mut visit = |key: Key, record: DocumentRecord, _: &[u8]| {
+            let head = record.head;
+            let due = head.due().unwrap_or(millis(head.updated_at));
+            dated += usize::from(head.due().is_some());
+            if head.is_dead() {
+                expected.dead += 1;
+            } else if due > millis(gateway.now) {
+                expected.delayed += 1;
+            } else {
+                ready.push((due, head.revision, key.place().1.to_owned()));
+            }
+            Ok(true)
+        };
+        let end = layout::prefix_end(&prefix);
+        gateway
+            .ledger
+            .scan_documents(&prefix, &end, &mut visit)
+            .unwrap();
+        ready.sort();
+        expected.ready = ready.len() as u64;
+        expected.bytes = expected.ready + expected.delayed;
+        expected.oldest_due = ready.first().map(|(due, ..)| *due);
+        let found = gateway.ledger.backlog(&queue("jobs"), gateway.now).unwrap();
+        expected.expired = found.expired;
+        assert_eq!(found, expected, "step {step}");
+        assert_eq!(gateway.key_count("due/"), dated, "step {step}");
+        let ready = Vec::from_iter(ready.into_iter().map(|(.., id)| id));
+        assert!(ready.starts_with(&gateway.due_ids()), "step {step}");
+    }
 }
 
 #[test]

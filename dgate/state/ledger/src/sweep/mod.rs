@@ -71,13 +71,17 @@ impl Ledger {
                     continue;
                 }
                 let document = layout::document(&key);
-                swept.documents.push(key);
                 if batch_size.is_full() {
                     swept.tombstoned.push(document);
                 } else {
-                    batch_size.add(&self.store.get(&document)?.unwrap_or_default());
+                    let bytes = self.store.get(&document)?.unwrap_or_default();
+                    batch_size.add(&bytes);
                     batch.delete(document);
+                    if let Ok(record) = DocumentRecord::read_head(&key, &bytes) {
+                        removal::delete(batch, &key, &record.head);
+                    }
                 }
+                swept.documents.push(key);
             }
             batch.delete(store_key);
         }

@@ -55,7 +55,7 @@ pub(super) fn parse_spec(kind: &str, spec: &Json) -> Result<Spec, Unreadable> {
         .map_err(|_| unreadable(format!("a {kind} is not valid in this release")))
 }
 
-/// Returns a document's keys in the expiry and owner indexes.
+/// Returns a document's keys in the expiry, owner and due indexes.
 pub(super) fn index_keys(key: &[u8], record: &[u8]) -> Result<Vec<Vec<u8>>, LedgerError> {
     let key = layout::document_key(key).ok_or_else(|| unreadable("invalid key of a document"))?;
     let head = DocumentRecord::read_head(&key, record)?.head;

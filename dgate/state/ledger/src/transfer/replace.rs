@@ -86,13 +86,14 @@ impl Ledger {
         state.set_listed_order_since(listed_order_since);
         state.set_entry_positions_since(entry_positions_since);
         self.write_rollouts(&mut batch, &State::default(), &state);
+        let summaries = self.rewrite_summaries(&mut batch, &state, applied)?;
         batch.put(layout::META, to_bytes(&meta));
         batch.put(layout::POSITION, position);
         self.store.write(batch)?;
         self.store.sync()?;
         self.backfill_authors(&mut state);
         *self.cutoff.lock() = Cutoff::from_meta(&meta);
-        self.queues.reset(meta.applied);
+        self.queues.reset(applied, summaries);
         inner.meta = meta;
         inner.validators.clear();
         let state = Arc::new(state);

@@ -212,7 +212,10 @@ impl Writes<'_> {
         updated_at: OffsetDateTime,
         expires_at: Option<OffsetDateTime>,
     ) -> Result<(), Rejection> {
-        let stored = self.versions(&record_key)?.stored;
+        let stored = match self.written.deletion_records.remove(&record_key) {
+            Some(versions) => versions.stored,
+            None => self.versions(&record_key)?.stored,
+        };
         let head = DocumentHead {
             version: 1,
             revision: self.index,
