@@ -541,15 +541,19 @@ impl Control {
 
 /// Writes documents. They need no compilation, so they may be written at any time.
 fn write_documents(ledger: &Ledger, entry: Entry) -> Result<Applied, Rejection> {
-    let dry_run = entry.options.dry_run;
-    ledger.admit(&entry)?;
-    if !dry_run && let Some(log) = ledger.log() {
-        return log.propose(entry);
-    }
-    let planned = ledger.plan(entry)?;
-    let applied = ledger.commit(planned)?;
-    if !dry_run {
+    let needs_sync = !entry.options.dry_run && ledger.log().is_none();
+    let applied = commit_documents(ledger, entry)?;
+    if needs_sync {
         ledger.sync()?;
     }
     Ok(applied)
+}
+
+/// Like [`write_documents`], but outside a cluster the entry is durable only after the next sync.
+fn commit_documents(ledger: &Ledger, entry: Entry) -> Result<Applied, Rejection> {
+    ledger.admit(&entry)?;
+    match ledger.log() {
+        Some(log) if !entry.options.dry_run => log.propose(entry),
+        _ => ledger.commit(ledger.plan(entry)?),
+    }
 }

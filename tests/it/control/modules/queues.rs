@@ -1,7 +1,9 @@
 //! Tests of queues in a running gateway: what modules may send, what consumers receive, and backups.
 
 use super::validation_errors;
+use crate::control::Storage;
 use dgate_tests::client::{DEADLINE, get, poll_until};
+use dgate_tests::fixtures::bundle;
 use dgate_tests::process::Process;
 use serde_json::{Value, json};
 
@@ -102,6 +104,32 @@ async fn bodies_of_every_content_type_survive_a_restart() {
         [true, true, "-1180591620717411303424", ["0", "2"], [1, 2], true, true],
     ]);
     assert_eq!(data(&gateway, "seen").await, expected);
+}
+
+#[tokio::test]
+async fn acknowledgements_become_durable_without_another_write() {
+    // A single slot needs a sync for each batch, whereas 30 slots are never all in use.
+    for slots in [1, 30] {
+        let storage = Storage(tempfile::tempdir().unwrap());
+        let gateway = storage.serve();
+        let consumes = json!([{"queue": "jobs", "max_batch_size": 1, "max_concurrency": slots}]);
+        let messages =
+            (0..3).map(|id| json!({"collection": "jobs", "id": id.to_string(), "data": id}));
+        let resources = json!({
+            "collections": [{"name": "jobs", "queue": true}],
+            "modules": [{"name": "worker", "source": "export function queue() {}", "consumes": consumes}],
+            "documents": Vec::from_iter(messages),
+        });
+        gateway.apply(bundle(resources)).await;
+        let control = gateway.control();
+        let ledger = control.ledger();
+        poll_until(DEADLINE, "durable acknowledgements", async || {
+            let queues = control.queue_statuses(|_| true).unwrap();
+            queues[0].activity.acknowledged == 3
+                && ledger.last_durable_queue_change() == ledger.last_queue_change()
+        })
+        .await;
+    }
 }
 
 #[tokio::test]

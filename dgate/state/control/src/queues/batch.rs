@@ -2,7 +2,7 @@
 
 use super::Activity;
 use crate::schedule::Running;
-use crate::{ChangeSet, Options, write_documents};
+use crate::{ChangeSet, Options, commit_documents, write_documents};
 use dgate_js::{BatchEngine, Decision, DeliveredMessage, QueueBatch};
 use dgate_ledger::queues::{Attempt, Message, Outcome, Position, QueueCommand};
 use dgate_ledger::{Command, Entry, Ledger, clock};
@@ -77,10 +77,17 @@ impl Batch {
         let Key {
             namespace, name, ..
         } = &self.consumer.queue;
+        // Nothing waits for an acknowledgement, so the dispatcher lets it share a later sync.
+        let is_acknowledged = |attempt: &Attempt| matches!(attempt.outcome, Outcome::Acknowledged);
+        let write = if attempts.iter().all(is_acknowledged) {
+            commit_documents
+        } else {
+            write_documents
+        };
         let mut is_first = true;
         loop {
             let entry = settling_entry(&self.consumer.queue, attempts);
-            let Err(error) = write_documents(&self.ledger, entry) else {
+            let Err(error) = write(&self.ledger, entry) else {
                 break;
             };
             if std::mem::take(&mut is_first) {
@@ -111,7 +118,7 @@ pub(super) fn to_input<'a>(
 ) -> QueueBatch<'a> {
     QueueBatch {
         queue: &queue.name,
-        metrics: crate::modules::queue_metrics(ledger.loaded_backlog(queue, clock::now())),
+        metrics: crate::modules::queue_metrics(ledger.backlog(queue, clock::now()).ok()),
         messages: messages.iter().map(to_delivered).collect(),
     }
 }

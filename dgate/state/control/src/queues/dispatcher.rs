@@ -1,5 +1,8 @@
 //! The thread that starts batches. It sleeps until a commit, an election, a new snapshot or a finished
 //! batch wakes it, or until the next message is due.
+//!
+//! A batch keeps its slot until its outcomes are durable, which bounds what a crash repeats. The sync
+//! of the next send usually sees to that. The dispatcher syncs if none comes, or if it needs the slot.
 
 use super::batch::Batch;
 use crate::Control;
@@ -31,6 +34,9 @@ const FAILURE_PAUSE: Duration = Duration::from_secs(5);
 
 /// How long to wait for a leader. No event tells when a leader's quorum comes back.
 const LEADER_PAUSE: Duration = Duration::from_millis(250);
+
+/// How long the outcomes of a batch wait for the sync of another write.
+const MAX_SYNC_DELAY: Duration = Duration::from_millis(20);
 
 /// The thread, if it exists.
 #[derive(Default)]
@@ -87,7 +93,9 @@ struct Dispatcher {
 struct Queue {
     /// `None` while the batches of a removed consumer finish.
     consumer: Option<Arc<QueueConsumer>>,
+    /// The occupied slots, including those of `unsynced`.
     batches: usize,
+    unsynced: Vec<UnsyncedBatch>,
     running_ids: HashSet<Arc<str>>,
     /// The most recently used is last.
     idle_engines: Vec<(BatchEngine, Instant)>,
@@ -95,11 +103,19 @@ struct Queue {
     paused_until: Option<Instant>,
 }
 
+/// A finished batch whose outcomes may not be durable yet.
+struct UnsyncedBatch {
+    /// A changeset that is not earlier than the outcomes.
+    changeset: u64,
+    sync_by: Instant,
+}
+
 struct Finished {
     queue: Key,
     positions: Vec<Position>,
     engine: BatchEngine,
     has_run: bool,
+    changeset: u64,
 }
 
 impl Drop for Dispatcher {
@@ -143,8 +159,38 @@ impl Dispatcher {
                 Some(false) => MAX_SLEEP,
                 None => LEADER_PAUSE,
             };
+            let until_sync = self.time_until_sync();
+            if until_sync.is_zero() {
+                self.sync(&control);
+                continue;
+            }
             drop(control);
-            thread::park_timeout(sleep);
+            thread::park_timeout(sleep.min(until_sync));
+        }
+    }
+
+    fn occupied_slots(&self) -> usize {
+        self.queues.values().map(|queue| queue.batches).sum()
+    }
+
+    /// Returns how long the outcomes of the finished batches may stay unsynced.
+    fn time_until_sync(&self) -> Duration {
+        let is_node_full = self.occupied_slots() >= MAX_BATCHES;
+        let waits = self.queues.values().filter_map(|queue| {
+            let oldest = queue.unsynced.first()?;
+            if is_node_full || !queue.has_free_slot() {
+                return Some(Duration::ZERO);
+            }
+            Some(oldest.sync_by.saturating_duration_since(Instant::now()))
+        });
+        waits.min().unwrap_or(MAX_SLEEP)
+    }
+
+    fn sync(&mut self, control: &Control) {
+        // The store reports its own failure, and rejects the outcomes of all later batches.
+        let _ = control.ledger.sync();
+        for queue in self.queues.values_mut() {
+            queue.free_slots(u64::MAX);
         }
     }
 
@@ -168,7 +214,9 @@ impl Dispatcher {
                 queue.consumer = Some(Arc::new(consumer));
             }
         }
+        let durable = control.ledger.last_durable_queue_change();
         self.queues.retain(|_, queue| {
+            queue.free_slots(durable);
             queue
                 .idle_engines
                 .retain(|(_, since)| now - *since < MAX_SLEEP);
@@ -178,12 +226,7 @@ impl Dispatcher {
 
     /// Starts all batches that may run. Returns how long nothing else will, unless something changes.
     fn start_batches(&mut self, control: &Control) -> Duration {
-        let mut room = MAX_BATCHES
-            - self
-                .queues
-                .values()
-                .map(|queue| queue.batches)
-                .sum::<usize>();
+        let mut room = MAX_BATCHES - self.occupied_slots();
         let mut waiting: Vec<_> = self.queues.values_mut().collect();
         waiting.sort_by_key(|queue| queue.last_turn);
         let mut waiting = VecDeque::from(waiting);
@@ -225,10 +268,24 @@ fn run(mut batch: Batch) -> Finished {
         positions: batch.positions,
         engine: batch.engine,
         has_run,
+        changeset: batch.ledger.last_queue_change(),
     }
 }
 
 impl Queue {
+    fn has_free_slot(&self) -> bool {
+        let consumer = self.consumer.as_ref();
+        consumer.is_some_and(|consumer| self.batches < consumer.settings.max_concurrency())
+    }
+
+    /// Frees the slots of the batches whose outcomes are in the changesets up to `durable`.
+    fn free_slots(&mut self, durable: u64) {
+        let synced = self
+            .unsynced
+            .extract_if(.., |batch| batch.changeset <= durable);
+        self.batches -= synced.count();
+    }
+
     fn next_batch(&mut self, control: &Control) -> NextBatch {
         let Some(QueueConsumer {
             queue, settings, ..
@@ -242,7 +299,7 @@ impl Queue {
         {
             return NextBatch::After(pause);
         }
-        if self.batches >= settings.max_concurrency() {
+        if !self.has_free_slot() {
             return NextBatch::None;
         }
         let rules = BatchRules {
@@ -283,7 +340,10 @@ impl Queue {
     }
 
     fn finish(&mut self, finished: Finished, now: Instant) {
-        self.batches -= 1;
+        self.unsynced.push(UnsyncedBatch {
+            changeset: finished.changeset,
+            sync_by: now + MAX_SYNC_DELAY,
+        });
         for position in &finished.positions {
             self.running_ids.remove(&position.id);
         }

@@ -7,9 +7,11 @@
 use super::record::CHUNK;
 use crate::seal::remove_compiled_files;
 use crate::{Priority, StoreError};
+use parking_lot::Mutex;
 use rustix::fs::StatVfsMountFlags;
 use std::io;
 use std::path::Path;
+use std::time::{Duration, Instant};
 
 /// The space that always stays free. It covers a few segments, which sled writes in full, even
 /// during garbage collection.
@@ -26,6 +28,10 @@ const MOVED_PER_ENTRY: u64 = 3 * CHUNK as u64;
 
 /// The part of [`MARGIN`] that covers moved pages.
 const MOVED_IN_MARGIN: u64 = MARGIN / 4;
+
+/// No disk fills this much space within [`PLENTY_LASTS`], so the writes of that time share one query.
+const PLENTY: u64 = 1 << 30;
+const PLENTY_LASTS: Duration = Duration::from_millis(10);
 
 /// Estimates the free space needed to write `keys` keys. `bytes` is the total size of the keys and
 /// their old and new values. The log length, `log`, bounds relocation because sled reclaims only
@@ -87,12 +93,22 @@ type FreeSpaceFn = dyn Fn(&Path) -> io::Result<FreeSpace> + Send + Sync;
 
 impl SpaceProbe {
     pub(super) fn from_file_system() -> Self {
-        Self::new(|path| {
+        let last_plenty = Mutex::new(None::<(Instant, FreeSpace)>);
+        Self::new(move |path| {
+            let now = Instant::now();
+            if let Some((read_at, free)) = *last_plenty.lock()
+                && now - read_at < PLENTY_LASTS
+            {
+                return Ok(free);
+            }
             let stat = rustix::fs::statvfs(path)?;
-            Ok(FreeSpace {
+            let free = FreeSpace {
                 bytes: stat.f_bavail.saturating_mul(stat.f_frsize),
                 read_only: stat.f_flag.contains(StatVfsMountFlags::RDONLY),
-            })
+            };
+            let is_plenty = free.bytes >= PLENTY && !free.read_only;
+            *last_plenty.lock() = is_plenty.then_some((now, free));
+            Ok(free)
         })
     }
 

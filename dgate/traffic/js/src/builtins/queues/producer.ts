@@ -21,9 +21,12 @@ export interface NativeMetrics {
   oldestMessageTimestamp?: number;
 }
 
-export function toMetrics({ oldestMessageTimestamp: oldest, ...counts }: NativeMetrics) {
-  return oldest === undefined ? counts : { ...counts, oldestMessageTimestamp: new Date(oldest) };
+export function toMetrics({ backlogCount, backlogBytes, oldestMessageTimestamp: oldest }: NativeMetrics) {
+  if (oldest === undefined) return { backlogCount, backlogBytes };
+  return { backlogCount, backlogBytes, oldestMessageTimestamp: new Date(oldest) };
 }
+
+const toSendResult = (metrics: NativeMetrics) => ({ metadata: { metrics: toMetrics(metrics) } });
 
 /** Rejects unknown fields, because a misspelt delay would deliver a message too early. */
 function checkFields<T>(value: T, what: string, known: string[]): T {
@@ -41,10 +44,10 @@ function toList(messages: Iterable<MessageToSend>, what: string): MessageToSend[
   return [...messages];
 }
 
-const encode = (queue: string, { body, contentType, delaySeconds }: MessageToSend, defaultDelay = 0) => ({
+const encode = (queue: string, body: unknown, options: SendOptions | undefined, defaultDelay = 0) => ({
   queue,
-  json: encodeBody(body, contentType),
-  delaySeconds: delaySeconds ?? defaultDelay,
+  json: encodeBody(body, options?.contentType),
+  delaySeconds: options?.delaySeconds ?? defaultDelay,
 });
 
 /** Encodes the `send` option of `put` and `delete`. */
@@ -52,7 +55,7 @@ export function encodeSendOption(messages: Iterable<MessageToSend>) {
   return toList(messages, "`send`").map((message) => {
     const { queue } = checkFields(message, "a message", ["queue", "body", "contentType", "delaySeconds"]);
     if (typeof queue !== "string") throw refusal("invalid", "a message in `send` needs the name of its `queue`");
-    return encode(queue, message);
+    return encode(queue, message.body, message);
   });
 }
 
@@ -71,8 +74,8 @@ class Queue {
   }
 
   async send(body: unknown, options?: SendOptions) {
-    const { contentType, delaySeconds } = checkFields(options ?? {}, "the options", ["contentType", "delaySeconds"]);
-    return await this.#send([encode(this.#name, { body, contentType, delaySeconds }, this.#delaySeconds)]);
+    if (options !== undefined && options !== null) checkFields(options, "the options", ["contentType", "delaySeconds"]);
+    return toSendResult(await this.#send([encode(this.#name, body, options, this.#delaySeconds)]));
   }
 
   async sendBatch(messages: Iterable<MessageToSend>, options?: SendOptions) {
@@ -80,16 +83,17 @@ class Queue {
     const list = toList(messages, "the batch");
     if (list.length === 0) throw refusal("invalid", "the batch needs at least one message");
     for (const message of list) checkFields(message, "a message", ["body", "contentType", "delaySeconds"]);
-    return await this.#send(list.map((message) => encode(this.#name, message, delaySeconds)));
+    return toSendResult(
+      await this.#send(list.map((message) => encode(this.#name, message.body, message, delaySeconds))),
+    );
   }
 
   async metrics() {
     return toMetrics(await this.#execute(this.#name, { method: "metrics" }));
   }
 
-  async #send(send: ReturnType<typeof encode>[]) {
-    const metrics = toMetrics(await this.#execute(this.#name, { method: "send", send }));
-    return { metadata: { metrics } };
+  #send(send: ReturnType<typeof encode>[]) {
+    return this.#execute(this.#name, { method: "send", send });
   }
 }
 tag(Queue);
