@@ -164,6 +164,15 @@ describe("queues", () => {
     expect(await stored(gw, "orders")).toEqual(["first"]);
   });
 
+  test.each([false, true])("the other collections and secrets do not depend on a queue (%s)", async (queue) => {
+    const source = `${IMPORTS} import { get } from "dgate/secrets";
+      export const requestHandler = async () => (await collection("Users").put("a", await get("API_KEY")), "stored");`;
+    const collections = ["Users", { name: "jobs", queue }];
+    const gw = gateway({ modules: [{ source }], collections, secrets: { API_KEY: "hunter2" } });
+    await gw.fetch("/");
+    expect(await stored(gw, "Users")).toEqual(["hunter2"]);
+  });
+
   test("gateways share no messages", async () => {
     await consuming(PRINT).collection("jobs").send("a");
     expect(await stored(consuming(PRINT), "jobs")).toEqual([]);

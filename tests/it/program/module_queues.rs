@@ -69,6 +69,23 @@ fn run_reports_the_messages_that_it_does_not_deliver() {
 }
 
 #[test]
+fn run_keeps_undeclared_collections_beside_a_queue() {
+    let source = "import { collection } from 'dgate/state';
+        export default {
+          async fetch() {
+            await collection('notes').put('a', 'kept', { send: [{ queue: 'jobs', body: 1 }] });
+            return new Response((await collection('notes').get('a')).data);
+          },
+          queue() {},
+          scheduled() {},
+        };";
+    let dir = worker_project().file("index.ts", source);
+    let output = assert_exit_code(dir.run(&["module", "run", "index.ts"]), 0);
+    assert!(output.stdout.ends_with("kept"), "{output:?}");
+    assert!(output.stderr.contains("1 message discarded"), "{output:?}");
+}
+
+#[test]
 fn a_test_has_the_jobs_and_queues_of_its_project() {
     let tests = test_file(
         "test('delivers', async () => {

@@ -136,6 +136,7 @@ impl Precondition {
 }
 
 /// A message to send.
+#[derive(Clone)]
 pub struct NewMessage {
     pub queue: String,
     /// The document as JSON.

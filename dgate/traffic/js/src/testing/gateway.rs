@@ -3,7 +3,6 @@
 
 use super::{CollectionBinding, FileContext, FixtureScope, GatewayPlan, Jobs, Serve};
 use crate::builtins::state_request::StateRequest;
-use crate::compile::Engine;
 use crate::engine::custom_metrics::{CustomSeries, Measurement};
 use crate::engine::env::{Binding, Env};
 use crate::engine::failure::Failure;
@@ -92,16 +91,12 @@ impl Gateway {
             for (name, value) in self.options["secrets"].as_object().into_iter().flatten() {
                 secrets.set(&self.namespace, name, value.as_str().unwrap_or_default());
             }
-            let engine = Engine::with_host_environment(
-                self.environment.clone(),
-                Some(self.state.clone()),
-                Some(Arc::new(secrets)),
-            );
             let environment = self.environment.clone();
             let built = (file_context.make)(GatewayPlan {
                 options: self.options.clone(),
                 folder: file_context.folder.clone(),
-                engine,
+                documents: self.state.clone(),
+                secrets: Arc::new(secrets),
                 environment: self.environment.clone(),
                 may_connect: Arc::new(move |host: &str, port: u16| {
                     environment.may_connect(host, port)
@@ -111,7 +106,7 @@ impl Gateway {
             Ok(Loaded {
                 serve: built.serve,
                 jobs: built.jobs,
-                documents: built.documents.unwrap_or_else(|| self.state.clone()),
+                documents: built.documents,
             })
         };
         self.built.get_or_init(make).clone()
@@ -354,8 +349,8 @@ impl HostEnvironment for TestEnvironment {
     }
 }
 
-/// An in-memory store with the collections of the test. A gateway with a project or a queue uses its
-/// ledger instead.
+/// An in-memory store with the collections of the test. A gateway with a project uses its ledger
+/// instead.
 #[derive(Default)]
 pub(super) struct Collections {
     /// `None` for the test code itself, which has no gateway.

@@ -12,7 +12,7 @@ mod runner;
 mod upgrade;
 
 use crate::builtins::fake_clock;
-use crate::compile::{self, Engine, Fault};
+use crate::compile::{self, Fault};
 use crate::engine::cache::Cache;
 use crate::engine::call::{Call, ExchangeRef};
 use crate::engine::env::Env;
@@ -23,7 +23,7 @@ use crate::engine::links::ServiceBindings;
 use crate::engine::module_info::{Limits, ModuleInfo, Permissions};
 use crate::engine::services::Services;
 use crate::engine::source_maps::SourceMaps;
-use crate::engine::store::DocumentStore;
+use crate::engine::store::{DocumentStore, SecretStore};
 use crate::hooks::JsModule;
 use crate::invocation::Invocation;
 use crate::invocation::instance::EngineInstance;
@@ -53,9 +53,11 @@ pub struct GatewayPlan {
     pub options: serde_json::Value,
     /// The folder of the test file.
     pub folder: PathBuf,
-    /// An engine with the test's own collections and secrets.
-    pub engine: Engine,
-    /// The test's mocks and log, for a gateway that has its own stores.
+    /// The test's own collections, for a gateway without a project.
+    pub documents: Arc<dyn DocumentStore>,
+    /// The test's own secrets, for a gateway without a project.
+    pub secrets: Arc<dyn SecretStore>,
+    /// The test's mocks and log.
     pub environment: Arc<dyn HostEnvironment>,
     /// Allows connections to the test's mock upstreams, and to the hosts in `--permit-net`.
     pub may_connect: ConnectionFilter,
@@ -71,8 +73,8 @@ pub struct BuiltGateway {
     /// The KV and queue bindings from wrangler files. Tests can use their collections without
     /// declaring them.
     pub bindings: Vec<CollectionBinding>,
-    /// The gateway's own documents, if it does not use the plan's engine.
-    pub documents: Option<Arc<dyn DocumentStore>>,
+    /// The store that the gateway's modules use.
+    pub documents: Arc<dyn DocumentStore>,
 }
 
 /// A gateway's scheduled jobs and consumers. They run only when the test asks, and on the test's

@@ -11,6 +11,7 @@ mod run;
 mod secrets;
 mod show;
 mod sources;
+mod store;
 mod templates;
 mod test;
 mod types;

@@ -200,10 +200,6 @@ impl Project {
         self.worker()["source"].as_str().filter(|_| self.is_main)
     }
 
-    pub(super) fn has_queues(&self) -> bool {
-        uses_queues(&self.resources)
-    }
-
     /// Merges the project's resources into a bundle in which the module is called `name`. Existing
     /// resources and fields take precedence.
     pub(super) fn add_to(&self, bundle: &mut Value, name: &str) {
@@ -311,14 +307,4 @@ pub(super) fn describe(problems: &[Problem]) -> String {
 
 fn items_mut(list: &mut Value) -> impl Iterator<Item = &mut Value> {
     list.as_array_mut().into_iter().flatten()
-}
-
-/// Whether a bundle declares a queue, or has a module that needs one.
-pub(super) fn uses_queues(bundle: &Value) -> bool {
-    let items = |list: &str| bundle[list].as_array().into_iter().flatten();
-    let needs_queue = |module: &Value| {
-        let mut env = module["env"].as_object().into_iter().flatten();
-        module["consumes"].get(0).is_some() || env.any(|(_, value)| value.get("queue").is_some())
-    };
-    items("collections").any(|item| item["queue"] == true) || items("modules").any(needs_queue)
 }

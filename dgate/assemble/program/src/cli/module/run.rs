@@ -3,11 +3,11 @@
 use super::consumer::AuthenticateAs;
 use super::declaration::{self, Declaration, Origin, Overrides};
 use super::ignore_broken_pipe;
-use super::project::uses_queues;
 use super::project::{self, Projects};
 use super::secrets::{self, Secrets};
 use super::show::{SourceFiles, report};
 use super::sources::{apply, build_with_bundle};
+use super::store::CommandStore;
 use crate::cli::print_error;
 use crate::start::{Builder, Isolation, demo};
 use bytes::Bytes;
@@ -15,7 +15,7 @@ use dgate_cli::INVALID;
 use dgate_cli::bundler::{self, ModuleFilesError, NOT_BUNDLED};
 use dgate_core::{Body, HookLayer, Request, Response};
 use dgate_gateway::Gateway;
-use dgate_js::{Engine, HostEnvironment, LogRecord, MemorySecrets};
+use dgate_js::{Engine, HostEnvironment, LogRecord, MemorySecrets, MemoryState};
 use dgate_model::StartError;
 use dgate_model::config::{Format, parse, text};
 use dgate_model::resource::Key;
@@ -226,25 +226,31 @@ impl Run {
         });
         let mut builder = Builder::default();
         builder.is_temporary = true;
-        if declaration.origin == Origin::Bundle || uses_queues(&bundle) {
+        // The module can use collections that nothing declares.
+        let documents = CommandStore::new(Arc::new(MemoryState::default()));
+        if declaration.origin == Origin::Bundle {
             // The gateway's own stores contain the declared secrets, documents and queues.
             builder.isolation = Some(Isolation {
                 environment: printer,
                 filter: Arc::new(|_: &str, _: u16| true),
             });
         } else {
-            // Without a store for documents, the module can use collections that nothing declares.
             let store = MemorySecrets::default();
             for (name, value) in &secrets {
                 store.set("default", name, value.clone());
             }
-            let engine = Engine::with_host_environment(printer, None, Some(Arc::new(store)));
+            let engine = Engine::with_host_environment(
+                printer,
+                Some(documents.clone()),
+                Some(Arc::new(store)),
+            );
             builder = builder.engine(engine);
         }
         if let Some(consumer) = self.consumer.take() {
             builder = builder.layer(HookLayer::new(consumer));
         }
         let gateway = build_with_bundle(builder, &bundle, files)?;
+        documents.connect(&gateway);
         // The route comes second, because the exports are known only after the module has loaded.
         if !self.scheduled {
             let is_worker = declaration.origin == Origin::Worker;

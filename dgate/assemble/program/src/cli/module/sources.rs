@@ -82,11 +82,6 @@ impl Sources {
         self.projects.get(name).map(Arc::as_ref)
     }
 
-    /// Whether a module belongs to a Worker project with a queue.
-    pub(super) fn has_queues(&self) -> bool {
-        self.projects.values().any(|project| project.has_queues())
-    }
-
     /// Merges the projects' resources into a bundle that already contains the modules. Returns the
     /// projects' KV and queue bindings.
     pub(super) fn add_projects_to(&self, bundle: &mut Value) -> Vec<CollectionBinding> {

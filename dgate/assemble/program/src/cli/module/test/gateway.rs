@@ -3,19 +3,19 @@
 
 use super::jobs::GatewayJobs;
 use crate::cli::module::consumer::Consumer;
-use crate::cli::module::project::{Projects, uses_queues};
+use crate::cli::module::project::Projects;
 use crate::cli::module::show::report;
 use crate::cli::module::sources::{Sources, apply, build_with_bundle};
+use crate::cli::module::store::CommandStore;
 use crate::cli::project::{DeclaredSource, declared_source};
-use crate::start::{Builder, Isolation};
+use crate::start::Builder;
 use async_trait::async_trait;
-use dgate_control::ModuleStores;
 use dgate_core::exchange::Identity;
 use dgate_core::hook::{Flow, HookSet, Hooks};
 use dgate_core::{Exchange, HookLayer, Request};
 use dgate_gateway::Gateway;
 use dgate_js::testing::{BuiltGateway, GatewayPlan, Serve};
-use dgate_js::{DocumentStore, Inspector, ModuleFile};
+use dgate_js::{Engine, Inspector, ModuleFile};
 use dgate_model::config::{Config, Loaded, Node, PluginUse};
 use dgate_model::input::source_map;
 use dgate_model::resource::{Key, Kind};
@@ -244,30 +244,37 @@ pub(super) fn build_gateway(
         services.push(service("service", spec));
         route.insert("service".to_owned(), "service".into());
     }
-    // A write commits together with its messages, so a gateway with a queue keeps everything in its
-    // ledger. Any other uses the test's stores, and declares only the resources that it references.
-    let uses_ledger = sources.has_queues()
-        || uses_queues(&json!({"collections": options.collections, "modules": modules}));
+    // The modules use the test's stores, so the gateway gets only the queues, and the secrets and
+    // collections that its resources refer to.
     let in_env = |kind: &str, name: &str| {
         let envs = modules
             .iter()
             .filter_map(|module| module["env"].as_object());
         envs.flat_map(Map::values).any(|value| value[kind] == name)
     };
+    let is_consumed = |name: &str| {
+        let lists = modules
+            .iter()
+            .filter_map(|module| module["consumes"].as_array());
+        lists
+            .flatten()
+            .any(|entry| entry["queue"] == name || entry["dead_letter_queue"] == name)
+    };
     let services = Value::Array(services);
     let plugin_owners = json!([services, route]).to_string();
     let in_plugins = |name: &str| plugin_owners.contains(&format!("${{secret:{name}}}"));
     let secrets = options.secrets.iter().filter(|(name, _)| {
-        uses_ledger || in_env("secret", name) || in_env("hyperdrive", name) || in_plugins(name)
+        in_env("secret", name) || in_env("hyperdrive", name) || in_plugins(name)
     });
     let secrets = secrets.map(|(name, data)| json!({"name": name, "data": data}));
     let collections = options.collections.as_array().into_iter().flatten();
     let collections = collections.filter_map(|entry| {
-        if uses_ledger && entry.is_object() {
+        if entry["queue"] == true {
             return Some(entry.clone());
         }
         let name = entry.as_str().or(entry["name"].as_str())?;
-        (uses_ledger || in_env("collection", name)).then(|| json!({"name": name}))
+        (in_env("collection", name) || in_env("queue", name) || is_consumed(name))
+            .then(|| json!({"name": name}))
     });
     let namespace = options.namespace.as_deref().unwrap_or("default");
     let mut bundle = json!({
@@ -301,15 +308,13 @@ pub(super) fn build_gateway(
         return Err(error.detail.clone());
     }
     let mut bundle = bundle.to_json();
-    let mut builder = builder.config(Config::default());
-    if uses_ledger {
-        builder.isolation = Some(Isolation {
-            environment: plan.environment,
-            filter: Arc::new(|_: &str, _: u16| true),
-        });
-    } else {
-        builder = builder.engine(plan.engine);
-    }
+    let documents = CommandStore::new(plan.documents);
+    let engine = Engine::with_host_environment(
+        plan.environment,
+        Some(documents.clone()),
+        Some(plan.secrets),
+    );
+    let mut builder = builder.config(Config::default()).engine(engine);
     if let Some(consumer) = options.consumer {
         builder = builder.layer(HookLayer::new(FixedIdentity(consumer.into())));
     }
@@ -321,9 +326,7 @@ pub(super) fn build_gateway(
         bundle["routes"] = json!([route]);
         apply(&gateway, &bundle, &files).map_err(|e| report(&e))?;
     }
-    let ledger = gateway.control().ledger();
-    let documents =
-        uses_ledger.then(|| Arc::new(ModuleStores::new(ledger.clone())) as Arc<dyn DocumentStore>);
+    documents.connect(&gateway);
     Ok(BuiltGateway {
         jobs: Arc::new(GatewayJobs::new(gateway.clone())),
         serve: serve(gateway),

@@ -124,7 +124,7 @@ pub(super) fn build_project_gateway(
         }),
         jobs,
         bindings: Vec::new(),
-        documents: Some(Arc::new(documents)),
+        documents: Arc::new(documents),
     })
 }
 
