@@ -2,7 +2,7 @@
 //! `Load::run`, which checks the history of all operations afterwards.
 //! `.github/CONTRIBUTING.md` lists the variables for long runs.
 
-use super::load::{Load, Node};
+use super::load::{Load, Node, RelayBacklog};
 use super::namespaces::{self, Namespace, host};
 use super::{three_addresses, with_node_config};
 use dgate_tests::process::{PROCESS_TIMEOUT, TestDir};
@@ -135,7 +135,8 @@ fn rolling_upgrade_loses_nothing() {
     replace_each_node(Some(previous.into()));
 }
 
-/// Restarts three nodes in turn under load. They begin with the `previous` binary, if there is one.
+/// Restarts three nodes in turn under load, while webhooks wait in their relay. They begin with the
+/// `previous` binary, if there is one.
 fn replace_each_node(previous: Option<std::path::PathBuf>) {
     let addresses = three_addresses();
     let dir = |id: usize| {
@@ -148,6 +149,8 @@ fn replace_each_node(previous: Option<std::path::PathBuf>) {
     };
     let host_namespaces = Default::default();
     Load::run(host_namespaces, dir, |load| {
+        let mut webhooks = RelayBacklog::new(load);
+        webhooks.add_events();
         let leader_index = load.wait_for_leader().id - 1;
 
         // A follower, the leader, and the other follower.
@@ -173,6 +176,8 @@ fn replace_each_node(previous: Option<std::path::PathBuf>) {
             load.nodes
                 .iter()
                 .for_each(|node| load.wait_for_recovery(node));
+            webhooks.add_events();
         }
+        webhooks.assert_delivered();
     });
 }

@@ -1,7 +1,7 @@
 //! Tests that the `webhook-relay` of release 4.0 moves to a queue with all its events. `releases.rs`
 //! tests that in a cluster with a member of an older release.
 
-use dgate_ledger::{Options, clock};
+use dgate_ledger::{Entry, Options, RolloutCommand, clock};
 use dgate_model::resource::rfc3339;
 use dgate_tests::client::{DEADLINE, poll_until, send_raw};
 use dgate_tests::fixtures::{bundle, with_fields};
@@ -13,7 +13,7 @@ use std::net::SocketAddr;
 use std::time::{Duration, UNIX_EPOCH};
 
 use super::handler_order::{empty_storage, read, send, stop_as_release_4_0};
-use super::{Storage, change_set, stop};
+use super::{Storage, change_set, expect_status, stop};
 
 pub(super) const MODULE: &str = "module/default/webhook-relay";
 pub(super) const MESSAGES: &str = "document?namespace=default&collection=webhook-relay-queue";
@@ -76,12 +76,23 @@ fn with_documents(resources: Value, documents: Vec<Value>) -> Value {
 
 /// Writes a bundle to the ledger directly, which converts nothing.
 fn older_storage(bundle: Value) -> Storage {
+    older_storage_with_rollout(bundle, None)
+}
+
+fn older_storage_with_rollout(bundle: Value, candidate: Option<Value>) -> Storage {
     let storage = empty_storage();
     let gateway = storage.serve();
     let ledger = gateway.control().ledger();
     let index = ledger.last_applied() + 1;
     let applied = ledger.apply(index, clock::now(), change_set(bundle), &Options::default());
     applied.unwrap();
+    if let Some(candidate) = candidate {
+        let settings =
+            json!({"namespace": "default", "steps": ["50%"], "interval": "1h", "sticky": "none"});
+        let command = RolloutCommand::Start(serde_json::from_value(settings).unwrap());
+        let entry = Entry::with_command(command.into(), change_set(candidate), Options::default());
+        ledger.commit(ledger.plan(entry).unwrap()).unwrap();
+    }
     stop_as_release_4_0(gateway);
     storage
 }
@@ -167,6 +178,57 @@ async fn first_start_keeps_events_with_their_attempts_and_due_times() {
         stop(gateway);
         let gateway = TestGateway::serving(storage.builder(file));
         assert_eq!(gateway.control().state().revision(), revision);
+    }
+}
+
+#[tokio::test]
+async fn rollout_keeps_running_and_delays_the_migration_only_if_it_changes_the_relay() {
+    for (list, path) in [("routes", "route/default/webhooks"), ("modules", MODULE)] {
+        for action in ["promote", "abort"] {
+            let service = TestUpstream::echo();
+            let later = in_half_an_hour();
+            let resources = with_documents(export(&service), events(later));
+            let mut changed = resources[list][0].clone();
+            match list {
+                "routes" => changed["paths"] = json!(["/webhooks", "/candidate"]),
+                _ => changed["env"]["NOTE"] = json!("candidate"),
+            }
+            let candidate = bundle(json!({list: [changed]}));
+            let storage = older_storage_with_rollout(resources, Some(candidate));
+            let gateway = storage.serve();
+            assert_eq!(read(&gateway, "rollout/1").await["status"], "running");
+            let has_schedule = read(&gateway, MODULE).await["schedule"].is_array();
+            assert_eq!(has_schedule, list == "modules");
+            let mut expected = vec!["due 3".to_owned()];
+            for id in ["new-a", "new-b", "new-c", "new-d"] {
+                assert_eq!(post_event(gateway.addr(), id).await, 202);
+                expected.push(format!("{id} 1"));
+            }
+            // Otherwise, both the job and the consumer could deliver an event.
+            poll_until(2 * DEADLINE, "the deliveries", async || {
+                read(&gateway, MESSAGES).await["items"]
+                    .as_array()
+                    .unwrap()
+                    .len()
+                    == if has_schedule { 1 } else { 2 }
+            })
+            .await;
+
+            let end = format!("rollout/1/{action}");
+            expect_status(gateway.admin_addr(), "POST", &end, None, 200).await;
+            assert_migrated(&gateway).await;
+            let is_promoted = read(&gateway, path).await.to_string().contains("candidate");
+            assert_eq!(is_promoted, action == "promote");
+            assert_kept_events(&read(&gateway, MESSAGES).await, later);
+            assert_eq!(post_event(gateway.addr(), "new-a").await, 200);
+            assert_eq!(post_event(gateway.addr(), "then").await, 202);
+            expected.push("then 1".to_owned());
+            assert_delivered(
+                &service,
+                &Vec::from_iter(expected.iter().map(String::as_str)),
+            )
+            .await;
+        }
     }
 }
 

@@ -3,6 +3,9 @@
 //! and no proxy request may fail.
 
 mod catch_up;
+mod relay_backlog;
+
+pub(super) use relay_backlog::RelayBacklog;
 
 use super::history::{self, Call, Outcome};
 use super::namespaces::Namespace;
