@@ -307,7 +307,7 @@ check-minimal:
 
 # Check the library with each feature alone, before a release
 check-features:
-    for feature in admin cli cluster http3 js plugins redis seal sled telemetry tls; do \
+    for feature in admin cli cluster http3 js plugins redis seal sled telemetry tls wasm; do \
         cargo check -p dgate --no-default-features --features $feature --locked; \
     done
     cargo check -p dgate-controller --locked

@@ -50,15 +50,15 @@ test("os reveals nothing about the machine", () => {
   expect([os.hostname(), os.platform(), os.cpus(), os.networkInterfaces()]).toEqual(["localhost", "linux", [], {}]);
 });
 
-test("WebAssembly fails only for the code that waits for it", async () => {
+test("invalid WebAssembly fails only for the code that waits for it", async () => {
   const source = `const lexer = WebAssembly.compile(new Uint8Array(8)).then(WebAssembly.instantiate);
     export const requestHandler = () => lexer.catch((error) => new Response(String(error)));`;
-  expect(await answer(source)).toMatch(/^CompileError: WebAssembly\.compile cannot be used/);
+  expect(await answer(source)).toMatch(/^CompileError: invalid WebAssembly/);
 });
 
-test("a module that tests for WebAssembly finds none", async () => {
+test("a module that tests for WebAssembly finds it", async () => {
   for (const found of ['typeof WebAssembly === "object"', '"WebAssembly" in self', "!!globalThis.WebAssembly"]) {
-    expect(await answer(`export const requestHandler = () => Response.json(${found});`)).toBe("false");
+    expect(await answer(`export const requestHandler = () => Response.json(${found});`)).toBe("true");
   }
 });
 

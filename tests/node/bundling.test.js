@@ -97,10 +97,8 @@ test("a package loads with what DGate lacks, which dev lists and which throws wh
       parseArgs as parse,
       format,
     } from "node:util";
-    import draw from "./draw.wasm?module";
     export const sample = \`\nimport { none } from "node:path";\`;
-    export const uses = [spawn, () => readFile("a").catch((error) => error.code), parse, () => format("%d", 1),
-      () => new WebAssembly.Instance(draw)];`;
+    export const uses = [spawn, () => readFile("a").catch((error) => error.code), parse, () => format("%d", 1)];`;
   const old = `const fs = require("fs"), http = require("http");
     class Agent extends http.Agent {}
     class Server extends http.Server {}
@@ -112,7 +110,7 @@ test("a package loads with what DGate lacks, which dev lists and which throws wh
   const results = '[...(await Promise.all([...uses, ...old].map(outcome))), sample].join("|")';
   const app = project(t, {
     "hello.ts": responds(imports, results),
-    ...pack("@x/new", { "index.js": modern, "draw.wasm": "\0asm\x01\0\0\0" }),
+    ...pack("@x/new", { "index.js": modern }),
     ...pack("old", { "index.js": old }),
   });
   assert.deepEqual(app.run("hello.ts").split("|"), [
@@ -120,7 +118,6 @@ test("a package loads with what DGate lacks, which dev lists and which throws wh
     "ENOENT",
     "util.parseArgs cannot be used: DGate lacks this part of the Node module `node:util`",
     "1",
-    "WebAssembly.Instance cannot be used: DGate has no WebAssembly; use code in JavaScript",
     "false",
     "fs.writeFileSync cannot be used: the package `old` needs the Node module `fs`",
     "http.Server cannot be used: DGate has only the client side of this Node module",
@@ -132,7 +129,6 @@ test("a package loads with what DGate lacks, which dev lists and which throws wh
   assert.match(app.dgate("check", "hello.ts").stderr, /these packages import such a module: @x\/new, old$/m);
   const { logs } = await app.dev();
   await logs(/hello\.ts: DGate lacks .*: child_process, fs, fs\/promises, util\.parseArgs$/);
-  await logs(/hello\.ts: DGate does not support WebAssembly.*: draw\.wasm$/);
 });
 
 test("in the files of the module itself, an import of what DGate lacks is an error", (t) => {

@@ -61,6 +61,7 @@ export async function configured(config = {}, env = {}) {
   const address = await start();
   const bound = { admin: address("Admin API listens"), proxy: address("proxy listens") };
   const gateway = {
+    cwd,
     admin: `http://${bound.admin}`,
     proxy: `http://${bound.proxy}`,
     /** The key or token that `api` sends. */

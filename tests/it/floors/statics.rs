@@ -48,7 +48,7 @@ const PROCESS_WIDE: &[(&str, &[&str])] = &[
         "write_yaml.rs NON_STRING_SCALAR", "input/address.rs PATHS", "validate/keywords.rs PATTERNS",
         "validate/mod.rs SCHEMAS", "tls/served.rs PROVIDER", "basic-auth/src/lib.rs CLIENTS",
         "files/src/conditions.rs CONDITIONAL_HEADERS", "downloads.rs ACCEL_REDIRECT SELECTING_HEADERS",
-        "compile/cache.rs IN_USE", "shape.rs UNTYPED", "shipped/mod.rs INTERFACES", "schema/formats.rs PATTERN",
+        "code_cache.rs IN_USE", "wasm_code.rs RECENT", "wasm/src/engine.rs ENGINE", "shape.rs UNTYPED", "shipped/mod.rs INTERFACES", "schema/formats.rs PATTERN",
     ]),
     ("Interns strings that are never freed, so that their number stays bounded.", &[
         "custom_conditions.rs CODES",
@@ -89,7 +89,10 @@ const PROCESS_WIDE: &[(&str, &[&str])] = &[
     ]),
     ("Limits threads, child processes or CPU time, which all gateways share. Callers wait.", &[
         "plugin/records.rs THREADS", "acme/src/hook.rs CALLS", "long_calls.rs FREE_THREADS",
-        "basic-auth/src/lib.rs VERIFIER",
+        "basic-auth/src/lib.rs VERIFIER", "wasm/src/queue.rs QUEUE",
+    ]),
+    ("Limits the memory mappings of WebAssembly, because the process has only so many.", &[
+        "wasm/src/budget.rs MEMORIES", "wasm/src/module.rs COUNT",
     ]),
     ("Allows one CPU profile at a time, because gateways may share engines and share the sampling thread.", &[
         "profiler/mod.rs IS_RECORDING",
@@ -104,7 +107,7 @@ const PROCESS_WIDE: &[(&str, &[&str])] = &[
         "interim.rs RUNNING_STREAM HAS_QUEUED_HINTS QUEUED_HINTS", "trace/shutdown.rs IS_FORCED", "lost.rs TRACKED",
         "clones.rs IS_OBSERVING FOUND", "sensitive.rs IS_RESOLVED", "recovery.rs ORIGINAL", "metrics/mod.rs THREAD_NUMBER", "client/workers.rs WORKER POOL_INDEX LAST_RUNTIME",
         "write_batching/mod.rs BATCH FLUSH_IMMEDIATELY", "auth/mod.rs CALLER", "acme/src/transport.rs LAST_RETRY_AFTER",
-        "engine/clock.rs LAST_CPU_READING", "host_environment.rs QUIET", "engine/queue.rs IS_WORKER", "fiber.rs RUNNING",
+        "engine/clock.rs LAST_CPU_READING", "host_environment.rs QUIET", "engine/queue.rs IS_WORKER", "fiber.rs RUNNING IS_ORDERED PAUSED_IN_ORDER NEWEST_RESUMED",
         "raw/mod.rs IS_LIMIT_SUSPENDED", "client_disconnect.rs IS_FORWARDED", "upload/mod.rs DEFERRED_WAKE",
         "logging/queue.rs SHARD", "recorder.rs THREAD_INDEX", "otlp/logs.rs EXPORTING",
         "capacity.rs BUSY LARGE_ENCODERS GZIP_ENCODERS", "worker/pacing.rs PACER", "worker/offloaded.rs OFFLOADED_TIME",

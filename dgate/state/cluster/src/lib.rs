@@ -70,6 +70,7 @@ mod other_cluster;
 mod other_nodes;
 mod peer_status;
 mod peers;
+mod precompile;
 mod preflight;
 mod quota;
 mod readiness;

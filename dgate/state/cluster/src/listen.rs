@@ -232,6 +232,10 @@ pub(super) async fn handle_message(
         }
         "write" => wire::message(&cluster.propose_as_leader(command(&frames)?).await),
         "parse" => wire::message(&command(&frames)?.read().err()),
+        "precompile" => {
+            cluster.precompile(command(&frames)?).await;
+            wire::message(&())
+        }
         "vocabulary" => wire::message(cluster.vocabularies.own()),
         "read" => wire::message(&cluster.read_index().await),
         "status" => {

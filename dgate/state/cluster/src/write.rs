@@ -158,6 +158,16 @@ impl Log for ClusterLog {
         command_for(&random_id(), entry).map(drop)
     }
 
+    fn precompile(&self, entry: &Entry, bytes: usize) {
+        let cluster = self.0.cluster();
+        if let Ok(command) = command_for(&random_id(), entry) {
+            let _ = self.wait(async move {
+                cluster.precompile_on_other_nodes(command, bytes).await;
+                Ok(())
+            });
+        }
+    }
+
     fn rollout_stats(&self) -> Vec<((u64, u64), RolloutStats)> {
         let cluster = self.0.cluster();
         self.wait(async move { Ok(cluster.other_nodes().rollout_stats().await) })

@@ -7,8 +7,8 @@
 
 use super::checks::check_module_sizes;
 use super::{ChangeSet, Control, Op};
-use dgate_ledger::Entry;
-use dgate_model::resource::{Key, Kind};
+use dgate_ledger::{Entry, Log};
+use dgate_model::resource::{Key, Kind, State};
 use dgate_snapshot::Preloaded;
 
 impl Control {
@@ -40,6 +40,20 @@ impl Control {
         self.preload_with_retries(entry, &module_keys)
     }
 
+    /// Like [`Self::preload`], while the other nodes compile the entry's new WebAssembly too.
+    pub(super) fn preload_in_cluster(&self, log: &dyn Log, entry: &Entry) -> Preloaded {
+        let bytes = new_wasm_bytes(entry, &self.committed());
+        if bytes == 0 {
+            return self.preload(entry);
+        }
+        std::thread::scope(|scope| {
+            let precompile = || log.precompile(&without_documents(entry), bytes);
+            // Without the thread, the other nodes compile when they apply the entry.
+            let _ = std::thread::Builder::new().spawn_scoped(scope, precompile);
+            self.preload(entry)
+        })
+    }
+
     /// Like [`Self::preload`], but reruns a module that previously timed out only if it is in
     /// `retried`.
     pub(super) fn preload_with_retries(&self, entry: &Entry, retried: &[Key]) -> Preloaded {
@@ -62,6 +76,23 @@ impl Control {
             _ => Preloaded::default(),
         }
     }
+}
+
+/// The size of the entry's WebAssembly files that the stored versions of its modules lack.
+fn new_wasm_bytes(entry: &Entry, state: &State) -> usize {
+    let mut bytes = 0;
+    for op in &entry.change.ops {
+        if let Op::Put(spec, _) | Op::Restore(spec) = op
+            && let Some(wasm) = spec.wasm()
+        {
+            let stored = state.get(&spec.key()).and_then(|stored| stored.spec.wasm());
+            let is_new = |hash: &&String| stored.is_none_or(|old| old.contents.get(hash).is_none());
+            let hashes = wasm.files.values().filter(is_new);
+            let contents = hashes.filter_map(|hash| wasm.contents.get(hash));
+            bytes += contents.map(|content| content.len()).sum::<usize>();
+        }
+    }
+    bytes
 }
 
 /// A copy of an entry without its documents, which may be most of a backup.

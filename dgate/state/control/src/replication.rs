@@ -19,7 +19,7 @@ impl Control {
             Applied::unchanged(self.committed())
         } else {
             // This node then applies the entry without loading its modules again.
-            let modules = self.preload(&entry);
+            let modules = self.preload_in_cluster(&**log, &entry);
             // Check locally, because the leader would take just as long to reject a slow module.
             if self.may_expose_admin(&entry) || modules.is_out_of_time() {
                 log.catch_up()?;

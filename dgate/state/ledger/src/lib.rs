@@ -240,6 +240,10 @@ pub trait Log: Send + Sync {
     /// This call blocks.
     fn accepts(&self, entry: &Entry) -> Result<(), Rejection>;
 
+    /// Lets the other nodes compile an entry's `bytes` of new WebAssembly before it is proposed. This
+    /// call blocks until they have, or for a limited time.
+    fn precompile(&self, entry: &Entry, bytes: usize);
+
     /// Fetches the other nodes' rollout statistics, keyed by rollout ID and round. This call
     /// blocks.
     fn rollout_stats(&self) -> Vec<((u64, u64), RolloutStats)>;

@@ -3,13 +3,13 @@
 //! reference-counted by the resources and revisions that use it.
 //!
 //! An asset is stored as a base64-encoded source and a value as a JSON source, so state transfers
-//! need no separate record types for them.
+//! need no separate record types for them. A WebAssembly file is stored like an asset.
 
 use super::pages::Records;
 use super::record::Record;
 use super::{LedgerError, Unreadable, layout};
 use data_encoding::{BASE64, HEXLOWER};
-use dgate_model::resource::Spec;
+use dgate_model::resource::{FILE_FIELDS, Spec};
 use dgate_store::{Batch, Store};
 use serde_json::Value as Json;
 use sha2::{Digest, Sha256};
@@ -91,20 +91,18 @@ impl<'a> Sources<'a> {
 
     /// Supplies a new resource's asset contents, because its record only contains their hashes.
     pub(super) fn provide_assets(&mut self, spec: &Spec) {
-        let Some(assets) = spec.assets() else {
-            return;
-        };
-        for hash in assets.files.values() {
-            self.changes.entry(asset_name(hash)).or_default().asset =
-                assets.contents.get(hash).cloned();
+        for set in spec.file_sets() {
+            for hash in set.files.values() {
+                self.changes.entry(asset_name(hash)).or_default().asset =
+                    set.contents.get(hash).cloned();
+            }
         }
     }
 
     fn count_assets(&mut self, record: &Record, difference: i64) {
-        let Some(Json::Object(files)) = record.spec.pointer("/assets/files") else {
-            return;
-        };
-        for hash in files.values().filter_map(Json::as_str) {
+        let lists = FILE_FIELDS.map(|field| record.spec[field]["files"].as_object());
+        let hashes = lists.into_iter().flatten().flat_map(|files| files.values());
+        for hash in hashes.filter_map(Json::as_str) {
             self.changes
                 .entry(asset_name(hash))
                 .or_default()
@@ -182,8 +180,9 @@ pub(super) fn take_large_values(record: &mut Record) -> Vec<Extracted> {
     };
     for (field, value) in record.spec.as_object_mut().into_iter().flatten() {
         match (field.as_str(), value) {
-            // The list of assets must stay in the record, because it contains counted references.
-            (FIELD | "assets", _) => {}
+            (FIELD, _) => {}
+            // Lists of files must stay in the record, because they contain counted references.
+            (field, _) if FILE_FIELDS.contains(&field) => {}
             ("plugins", Json::Array(plugins)) => {
                 for (index, plugin) in plugins.iter_mut().enumerate() {
                     let parent = format!("/plugins/{index}/config");
@@ -240,17 +239,16 @@ fn asset_name(hash: &str) -> String {
 
 /// Loads a stored resource's asset contents.
 pub(super) fn load_assets(store: &dyn Store, spec: &mut Spec) -> Result<(), LedgerError> {
-    let Some(assets) = spec.assets_mut() else {
-        return Ok(());
-    };
-    let hashes: BTreeSet<_> = assets.files.values().collect();
-    for hash in hashes {
-        let unreadable = |why: &str| Unreadable::new(format!("asset {hash}"), why);
-        let text = store.get(&layout::source(&asset_name(hash)))?;
-        let text = text.ok_or_else(|| unreadable("it is missing"))?;
-        let content = BASE64.decode(&text).map_err(|_| unreadable("not base64"))?;
-        if assets.contents.insert(content) != *hash {
-            return Err(unreadable("its content does not match its hash").into());
+    for set in spec.file_sets_mut() {
+        let hashes: BTreeSet<_> = set.files.values().collect();
+        for hash in hashes {
+            let unreadable = |why: &str| Unreadable::new(format!("asset {hash}"), why);
+            let text = store.get(&layout::source(&asset_name(hash)))?;
+            let text = text.ok_or_else(|| unreadable("it is missing"))?;
+            let content = BASE64.decode(&text).map_err(|_| unreadable("not base64"))?;
+            if set.contents.insert(content) != *hash {
+                return Err(unreadable("its content does not match its hash").into());
+            }
         }
     }
     Ok(())

@@ -2,8 +2,8 @@
 //! runs it like a native plugin.
 //!
 //! This is an inner crate of `dgate`, and no public API guarantees apply to it. It may depend on
-//! `dgate-core`, `dgate-model` and `dgate-typescript`. It accesses documents and secrets only
-//! through traits.
+//! `dgate-core`, `dgate-model`, `dgate-typescript` and `dgate-wasm`. It accesses documents and
+//! secrets only through traits.
 //!
 //! Each part depends only on the parts listed before it:
 //!
@@ -104,6 +104,7 @@ pub use compile::files::{
 pub use compile::limits::size_problem;
 pub use compile::private::{PrivateBinding, private_bindings};
 pub use compile::siblings;
+pub use compile::wasm::wasm_import_specifiers;
 pub use compile::{Engine, Fault, Modules, NamespaceContext, Preloaded, RetainedCode, Source};
 pub use engine::config_schema::ConfigSchema;
 pub use engine::custom_metrics::{CustomSeries, Measurement};
@@ -141,6 +142,7 @@ pub const TYPES: &str = concat!(
     include_str!("types/dgate.d.ts"),
     include_str!("types/test.d.ts"),
     include_str!("types/web.d.ts"),
+    include_str!("types/wasm.d.ts"),
     include_str!("types/crypto.d.ts"),
     include_str!("types/node.d.ts"),
     include_str!("types/node_http.d.ts"),

@@ -77,7 +77,7 @@ pub(super) fn streamed<T: Into<Vec<u8>> + Send + 'static, E: Error + Send + Sync
 /// Omits a consumer's `disabled: false`, because applying that would end a later suspension.
 fn exported_json(stored: &Stored) -> Value {
     let spec = &stored.spec;
-    let mut json = spec.to_json_with_assets();
+    let mut json = spec.to_json_with_files();
     if let Some(updated_at) = stored.exported_version() {
         json["updated_at"] = updated_at.into();
     }

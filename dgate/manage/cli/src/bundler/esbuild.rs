@@ -41,8 +41,9 @@ const OPTIONS: &[&str] = &[
     "--loader:.md=text",
     "--loader:.sql=text",
     "--loader:.bin=binary",
-    // The import is an empty object, and the functions of `WebAssembly` fail.
-    "--loader:.wasm=empty",
+    // The import stays in the bundle, where `wasm.rs` replaces it.
+    "--loader:.wasm=copy",
+    "--define:import.meta.url=\"file:///index.js\"",
     "--external:dgate",
     "--external:cloudflare:*",
     "--sourcemap=external",
@@ -57,6 +58,9 @@ const OPTIONS: &[&str] = &[
 /// module.
 const TSCONFIG: &str =
     r#"{"compilerOptions":{"experimentalDecorators":true,"useDefineForClassFields":true}}"#;
+
+/// Starts the names of the copies of imported `.wasm` files, and their paths in the bundle.
+pub(super) const COPY_PREFIX: &str = "dgate-wasm-";
 
 /// The subfolder of the temporary folder that holds stubs for missing modules.
 const REPLACEMENTS_FOLDER: &str = "missing";
@@ -206,9 +210,7 @@ impl Esbuild {
         if import.split('/').any(|part| part == "..") {
             return Ok(());
         }
-        // This source map hides the stub's stack frames and temporary path.
-        let map = comment("data:,", code.lines().map(|_| vec![[0; 3]]));
-        let code = format!("{code}{map}");
+        let code = without_frames(code);
         let folder = self.temp_dir.join(REPLACEMENTS_FOLDER).join(import);
         let write_result = std::fs::create_dir_all(&folder)
             .and_then(|()| std::fs::write(folder.join("package.json"), "{}"))
@@ -243,14 +245,28 @@ impl Esbuild {
 
     /// Bundles the entry, and returns its import graph. [`Self::code`] returns the bundle.
     pub(super) fn build(&self) -> Result<Graph, Vec<EsbuildError>> {
+        self.build_with(None)
+    }
+
+    /// Like [`Self::build`], with a script that runs before all others.
+    pub(super) fn build_with_script(&self, code: &str) -> Result<Graph, Vec<EsbuildError>> {
+        let path = self.temp_dir.join("first.mjs");
+        std::fs::write(&path, without_frames(code)).map_err(|error| self.run_error(error))?;
+        self.build_with(Some(format!("--inject:{}", path.display())))
+    }
+
+    fn build_with(&self, option: Option<String>) -> Result<Graph, Vec<EsbuildError>> {
         let to_file_system_root = "../".repeat(self.root.components().count() - 1);
         let temp_dir = self.temp_dir.to_string_lossy();
         let outputs = [
             format!("--entry-names={to_file_system_root}.{temp_dir}/out"),
+            format!("--asset-names={to_file_system_root}.{temp_dir}/{COPY_PREFIX}[hash]"),
+            // esbuild cannot compute a relative path between two outputs outside `--outdir`.
+            format!("--public-path={COPY_PREFIX}"),
             format!("--metafile={temp_dir}/meta.json"),
         ];
         let arguments = self.options.iter().chain(&self.externals).chain(&outputs);
-        let arguments: Vec<_> = arguments.map(String::as_str).collect();
+        let arguments: Vec<_> = arguments.chain(&option).map(String::as_str).collect();
         self.run(&arguments, self.stdin.as_deref())?;
         serde_json::from_str(&self.read("meta.json")?).map_err(|error| self.run_error(error))
     }
@@ -377,6 +393,12 @@ impl Drop for Esbuild {
     fn drop(&mut self) {
         let _ = std::fs::remove_dir_all(&self.temp_dir);
     }
+}
+
+/// Adds a source map to generated code, which hides its stack frames and its temporary path.
+fn without_frames(code: &str) -> String {
+    let map = comment("data:,", code.lines().map(|_| vec![[0; 3]]));
+    format!("{code}{map}")
 }
 
 /// Whether esbuild can read the entry directly from its file. It cannot read pipes or UTF-16, and

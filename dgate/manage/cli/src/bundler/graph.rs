@@ -64,6 +64,13 @@ impl Graph {
         output.inputs.keys().next().map(String::as_str)
     }
 
+    /// The output and the input of each file with this extension that esbuild has copied.
+    pub(super) fn copied_files(&self, extension: &str) -> impl Iterator<Item = (&str, &str)> {
+        let outputs = self.outputs.iter();
+        let copies = outputs.filter(move |(path, _)| path.ends_with(extension));
+        copies.filter_map(|(path, output)| Some((&**path, &**output.inputs.keys().next()?)))
+    }
+
     /// Each import, including external ones.
     pub(super) fn imports(&self) -> impl Iterator<Item = ResolvedImport<'_>> {
         self.inputs.iter().flat_map(|(file, input)| {

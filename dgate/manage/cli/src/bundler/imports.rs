@@ -74,6 +74,11 @@ impl BundleReason {
                 reason.import = Some((specifier, position));
             }
         }
+        if reason.import.is_none()
+            && let Some(file) = super::wasm::named_files(entry.folder(), entry.source).next()
+        {
+            reason.import = Some((file.to_owned(), Position { line: 1, column: 1 }));
+        }
         reason.import.is_some().then_some(reason)
     }
 

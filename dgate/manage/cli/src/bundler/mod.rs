@@ -10,6 +10,7 @@
 //! - `missing` stubs unsupported imports.
 //! - `packages` records the versions of the bundled packages.
 //! - `resources` bundles the modules in a configuration.
+//! - `wasm` finds the WebAssembly files.
 //! - `worker` and `embedded` bundle Cloudflare Worker projects.
 
 mod cache;
@@ -26,6 +27,7 @@ mod packages;
 mod platform;
 mod resources;
 mod source_map;
+mod wasm;
 mod worker;
 
 pub(crate) use embedded::{Content, Embedded};
@@ -39,13 +41,13 @@ use dependencies::Dependencies;
 use dgate_js::{LoadError, ModuleFile, file_name_problem, sibling_file};
 use dgate_model::config::{Diagnostic, Problem, Span};
 use dgate_model::input::source_map::{COMMENT, InlineMap};
-use dgate_model::resource::{Language, MAX_SOURCE, Module};
+use dgate_model::resource::{Language, MAX_SOURCE, Module, WasmFiles};
 use esbuild::{Esbuild, EsbuildError};
 use graph::Graph;
 use missing::{MissingImports, StubScope, Stubs, unavailable};
 use platform::{NODE_HINT, Platform};
 use serde::{Deserialize, Serialize};
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 
 /// A bundle's entry point. The file need not exist, but imports are resolved relative to its
@@ -69,6 +71,18 @@ pub struct Bundled {
     /// Replaces `warnings` if only `fs` is missing. Only `dgate check` of the module's file prints
     /// these lines.
     minor_warnings: Vec<String>,
+    /// The WebAssembly files. The cache keeps only `wasm_paths`.
+    #[serde(skip)]
+    pub wasm: Option<WasmFiles>,
+    wasm_paths: BTreeMap<String, PathBuf>,
+}
+
+impl Bundled {
+    /// Gives a module the bundle's source and files.
+    pub fn apply_to(&self, module: &mut Module) {
+        module.source = self.source.as_str().into();
+        module.wasm = self.wasm.clone().map(Box::new);
+    }
 }
 
 /// A new bundle, with what the cache records about it.
@@ -124,7 +138,14 @@ impl<'a> Entry<'a> {
         let bundled = recipe.reuse_or_build(|stubs| {
             self.build(&esbuild, &modules, StubScope::InPackages, stubs, Ok)
         })?;
-        Ok(Some(bundled))
+        self.with_wasm(bundled).map(Some)
+    }
+
+    /// Reads a bundle's WebAssembly files.
+    fn with_wasm(&self, mut bundled: Bundled) -> Result<Bundled, Vec<Problem>> {
+        bundled.wasm = wasm::read_files(&bundled.wasm_paths)
+            .map_err(|detail| vec![problem(self.file, None, detail)])?;
+        Ok(bundled)
     }
 
     /// Runs esbuild, and prepares its output for the engine. `adapt` may change that output first.
@@ -139,33 +160,40 @@ impl<'a> Entry<'a> {
         let failed = |detail: String| vec![problem(self.file, None, detail)];
         let to_problems = |messages| self.problems_for(messages, esbuild.platform);
         let mut missing = MissingImports::new(stub_scope);
-        let (graph, stubs) = missing
+        let (mut graph, stubs) = missing
             .build(esbuild, previous_stubs)
             .map_err(to_problems)?;
-        let mut code = adapt(esbuild.code(&graph).map_err(to_problems)?).map_err(failed)?;
+        let mut wasm = wasm::BundledWasm::default();
+        let linked = wasm.link(esbuild, self.source, &mut graph);
+        let mut code = adapt(linked.map_err(to_problems)?).map_err(failed)?;
         code = missing.replace_exports(&code, &graph);
         code = with_require(&code, &graph, modules);
         code = packages::with_versions(&code, &graph, &esbuild.root);
-        let source = shrink(code, esbuild).map_err(to_problems)?;
+        let mut source = shrink(code, esbuild).map_err(to_problems)?;
+        wasm.files.add_list(&mut source);
         if is_too_large(&source) {
             return Err(failed(too_large_message(source.len(), &graph)));
         }
-        let lines = missing.warnings(&graph).into_iter();
+        let lines = missing.warnings().into_iter();
         let mut warnings: Vec<_> = lines
             .map(|warning| format!("{}: {warning}", self.file.display()))
             .collect();
         let mut minor_warnings = Vec::new();
-        if missing.is_only_file_system(&graph) {
+        if missing.is_only_file_system() {
             minor_warnings.append(&mut warnings);
         }
-        let dependencies = Dependencies::new(esbuild, &graph);
+        let mut dependencies = Dependencies::new(esbuild, &graph);
+        dependencies.contents.extend(wasm.paths.values().cloned());
         let mut inputs = self.inputs(esbuild, &graph);
         inputs.extend(dependencies.project_settings());
+        inputs.extend(wasm.paths.values().cloned());
         let bundled = Bundled {
             source,
             inputs,
             warnings,
             minor_warnings,
+            wasm: None,
+            wasm_paths: wasm.paths,
         };
         Ok(Build {
             bundled,
@@ -375,7 +403,7 @@ pub fn bundle_module(file: &Path, module: &mut Module) -> Result<Vec<String>, Mo
     let Some(bundled) = bundled.map_err(ModuleFilesError::Bundle)? else {
         return Ok(Vec::new());
     };
-    module.source = bundled.source.into();
+    bundled.apply_to(module);
     Ok([bundled.warnings, bundled.minor_warnings].concat())
 }
 

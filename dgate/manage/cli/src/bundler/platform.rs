@@ -29,7 +29,6 @@ const NODE_OPTIONS: &[&str] = &[
     "--define:process.release={\"name\":\"node\"}",
     "--define:__dirname=\"/\"",
     "--define:__filename=\"/index.js\"",
-    "--define:import.meta.url=\"file:///index.js\"",
 ];
 
 /// The runtime that packages assume.

@@ -73,6 +73,11 @@ pub fn bundle_resources(
             Ok(None) => {}
             Ok(Some(bundled)) => {
                 *source = bundled.source;
+                if let Some(wasm) = bundled.wasm
+                    && let Some(module) = resources.at_mut(&format!("/modules/{at}"))
+                {
+                    module.set(&["wasm"], Node::from_json(&wasm.to_json()));
+                }
                 add_inputs(files, bundled.inputs);
                 warnings.extend(bundled.warnings);
             }

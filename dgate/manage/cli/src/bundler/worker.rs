@@ -6,7 +6,7 @@ use super::esbuild::{self, Esbuild};
 use super::missing::{StubScope, Stubs};
 use super::{Build, Bundled, Embedded, Entry, problem};
 use dgate_model::config::Problem;
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 /// The build settings from a wrangler file.
 #[derive(Default)]
@@ -35,6 +35,8 @@ impl Entry<'_> {
                 inputs: Vec::new(),
                 warnings: Vec::new(),
                 minor_warnings: Vec::new(),
+                wasm: None,
+                wasm_paths: BTreeMap::new(),
             });
         };
         let arguments = [build.arguments.clone(), build.embedded.arguments()].concat();
@@ -47,7 +49,9 @@ impl Entry<'_> {
             rules: &build.embedded.rules(),
             modules: &modules,
         };
-        recipe.reuse_or_build(|stubs| self.build_worker(&esbuild, &build.embedded, stubs))
+        let bundled =
+            recipe.reuse_or_build(|stubs| self.build_worker(&esbuild, &build.embedded, stubs))?;
+        self.with_wasm(bundled)
     }
 
     fn build_worker(

@@ -7,7 +7,7 @@ use super::output::note;
 use crate::bundler::{self, Entry, bundle_resources};
 use dgate_api::endpoints::GET_RESOURCE;
 use dgate_model::config::{Files, Node, is_name};
-use dgate_model::resource::{Kind, Language};
+use dgate_model::resource::{Kind, Language, WasmFiles};
 use http::StatusCode;
 use serde_json::Value;
 use std::cell::RefCell;
@@ -67,9 +67,21 @@ impl<'a> StoredModules<'a> {
         // A package's relative imports are its own files, whatever modules the gateway has.
         let is_package = module["package"].is_string();
         let is_module = |name: &str| !is_package && self.contains(namespace, name);
-        if let Some(bundled) = self.finish(entry.bundle(&is_module))? {
-            print_warnings(&bundled.warnings);
-            module["source"] = bundled.source.into();
+        let wasm = match self.finish(entry.bundle(&is_module))? {
+            Some(bundled) => {
+                print_warnings(&bundled.warnings);
+                module["source"] = bundled.source.into();
+                bundled.wasm
+            }
+            None if module["wasm"].is_null() => {
+                let (wasm, _) = WasmFiles::read_beside(file, source)
+                    .map_err(|detail| Failure::invalid(self.operation, vec![detail]))?;
+                wasm
+            }
+            None => None,
+        };
+        if let Some(wasm) = wasm {
+            module["wasm"] = wasm.to_json();
         }
         Ok(())
     }

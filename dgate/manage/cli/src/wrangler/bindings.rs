@@ -37,7 +37,10 @@ const IGNORED: [(&str, &str); 3] = [
         "/site",
         "DGate does not support Workers Sites: use `assets`",
     ),
-    ("/wasm_modules", "DGate does not support WebAssembly"),
+    (
+        "/wasm_modules",
+        "write `import wasm from \"./file.wasm\"` in the Worker instead",
+    ),
 ];
 
 /// The `env` of a Worker, without its secrets.

@@ -37,6 +37,7 @@ pub(crate) struct Worker {
     /// Warnings to show to the user.
     pub(crate) warnings: Vec<String>,
     source: String,
+    wasm: Option<Json>,
     schedule: Vec<String>,
     consumes: Vec<Json>,
     assets: Option<Json>,
@@ -69,6 +70,7 @@ impl Worker {
             env,
             warnings,
             source: String::new(),
+            wasm: None,
             schedule: Vec::new(),
             consumes: Vec::new(),
             assets: None,
@@ -98,6 +100,7 @@ impl Worker {
         let options = build::options(&self.file, main)?;
         let bundle = Entry::for_module(main, &module).bundle_worker(&options)?;
         self.source = bundle.source;
+        self.wasm = bundle.wasm.map(|wasm| wasm.to_json());
         self.inputs.extend(bundle.inputs);
         self.warnings.extend(bundle.warnings);
         Ok(())
@@ -144,6 +147,9 @@ impl Worker {
         }
         if !self.consumes.is_empty() {
             module["consumes"] = self.consumes.clone().into();
+        }
+        if let Some(wasm) = &self.wasm {
+            module["wasm"] = wasm.clone();
         }
         if let Some(assets) = &self.assets {
             module["assets"] = assets.clone();

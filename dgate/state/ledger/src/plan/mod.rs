@@ -26,7 +26,7 @@ use super::{Entry, LedgerError, Rejection};
 use customers::Listed;
 use dgate_model::config::{Diagnostic, Span};
 use dgate_model::problem::{AccessFinding, Warning};
-use dgate_model::resource::{Assets, Declarations, Document, Key, Kind, Ownership, Spec, State};
+use dgate_model::resource::{Declarations, Document, Key, Kind, Ownership, Spec, State};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use time::OffsetDateTime;
@@ -394,11 +394,9 @@ impl Plan<'_> {
         let missing_field = spec
             .missing_sensitive_field()
             .map(|(at, what)| (at.to_owned(), what.to_owned()));
-        let invalid_assets = spec.assets().and_then(Assets::problem);
-        let invalid_assets = invalid_assets.map(|detail| ("/assets/files".to_owned(), detail));
         for (field, detail) in missing_field
             .into_iter()
-            .chain(invalid_assets)
+            .chain(spec.files_problem())
             .chain(spec.too_deep())
         {
             let at = format!("{pointer}{field}");

@@ -178,8 +178,12 @@ fn start(
         outbox: None,
     };
     // Exclude the base64-encoded assets, which have their own size limit.
-    let assets = rollout.candidate.0.iter().filter_map(|spec| spec.assets());
-    let size_of_assets: usize = assets.map(|assets| assets.contents.size()).sum();
+    let size_of_assets: usize = rollout
+        .candidate
+        .0
+        .iter()
+        .map(|spec| spec.size_of_files())
+        .sum();
     if to_bytes(&rollout).len() > MAX_SIZE + size_of_assets.div_ceil(3) * 4 {
         let detail = "the changed resources are larger than 16 MiB: roll them out in parts";
         return Err(Rejection::invalid("/changes", detail));

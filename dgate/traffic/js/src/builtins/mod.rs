@@ -35,6 +35,8 @@ mod tcp;
 mod usage;
 pub(super) mod v1;
 mod values;
+#[cfg(feature = "wasm")]
+pub(super) mod wasm;
 mod web;
 pub(super) mod workers;
 

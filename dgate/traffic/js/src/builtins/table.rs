@@ -92,6 +92,8 @@ pub(super) fn all() -> impl Iterator<Item = &'static Builtin> {
         socket::MODULES,
         tcp::MODULES,
         v1::MODULES,
+        #[cfg(feature = "wasm")]
+        super::wasm::MODULES,
         web::MODULES,
         workers::MODULES,
     ];

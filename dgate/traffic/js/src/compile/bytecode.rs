@@ -1,10 +1,10 @@
 //! Compiles transpiled modules to QuickJS bytecode in a temporary runtime, and converts engine
 //! errors to diagnostics with source positions.
 
-use super::cache::{self, CodeCache};
 use super::imports::specifiers;
 use super::{Fault, PreparedModule, engine_name, legacy, top_level};
 use crate::engine::code::sibling;
+use crate::engine::code_cache::{self, CodeCache};
 use crate::engine::exception::thrown;
 use crate::engine::failure::{Failure, Limit, Thrown};
 use crate::engine::imports;
@@ -135,7 +135,7 @@ impl<'a> Compiler<'a> {
     }
 
     fn compile(&mut self, goal: Goal, name: &str, code: &str) -> Result<Arc<Bytecode>, Vec<Fault>> {
-        let key = cache::key(&[b"bytecode", &[goal as u8], name.as_bytes(), code.as_bytes()]);
+        let key = code_cache::key(&[b"bytecode", &[goal as u8], name.as_bytes(), code.as_bytes()]);
         let result = self
             .cache
             .get_or_compile(key, || self.run_engine(goal, name, code));

@@ -4,7 +4,7 @@
 use super::{Fault, compile_alone, siblings};
 use crate::hooks::JsModule;
 use dgate_model::config::{is_name, read_source};
-use dgate_model::resource::{Language, Module};
+use dgate_model::resource::{Language, Module, WasmFiles};
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -140,7 +140,10 @@ pub fn read_module(path: &Path) -> std::io::Result<Module> {
         Some("js" | "mjs") => Language::JavaScript,
         _ => Language::TypeScript,
     };
-    Ok(Module::new("default", &*name, language, read_source(path)?))
+    let mut module = Module::new("default", &*name, language, read_source(path)?);
+    let (wasm, _) = WasmFiles::read_beside(path, &module.source).map_err(std::io::Error::other)?;
+    module.wasm = wasm.map(Box::new);
+    Ok(module)
 }
 
 /// A module and its file.

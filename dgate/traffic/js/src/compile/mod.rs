@@ -6,7 +6,6 @@
 
 mod assets;
 mod bytecode;
-mod cache;
 mod debugging;
 mod dependents;
 pub(super) mod files;
@@ -23,9 +22,12 @@ mod top_level;
 mod transpile;
 mod usable;
 mod usage;
+pub(super) mod wasm;
 
 use crate::engine::cache::CacheOwner;
 use crate::engine::code::{Code, HOOKS, sibling};
+use crate::engine::code_cache::CodeCache;
+pub use crate::engine::code_cache::RetainedCode;
 use crate::engine::env::{Env, Secrets};
 use crate::engine::failure::{Failure, Limit};
 use crate::engine::inspector;
@@ -40,8 +42,6 @@ use crate::engine::websockets::{Lease, ListenerCount, ModuleSockets};
 use crate::hooks::{Inner, JsModule};
 use crate::invocation::group::Group;
 use bytecode::{bytecode, is_script, loading_failed, script};
-use cache::CodeCache;
-pub use cache::RetainedCode;
 use dgate_core::internal::gateway::Owner;
 use dgate_core::internal::upstream::HttpsProxy;
 use dgate_model::code_store::{CodeKey, CodeStore};
@@ -377,6 +377,8 @@ impl Engine {
             namespace: namespace.into(),
             modules: code,
             script,
+            #[cfg(feature = "wasm")]
+            wasm: wasm::compile_files(members, &self.cache),
             socket_lifetime: lifetimes::socket_lifetime(members),
             background_identities: Arc::default(),
             has_thenables: lifetimes::has_thenables(members),
@@ -774,6 +776,8 @@ pub(super) fn test(modules: &[Module], memory: usize) -> Result<Code, Vec<Fault>
         namespace: "test".into(),
         modules: bytecode(&members, &maps, &cache)?,
         script: None,
+        #[cfg(feature = "wasm")]
+        wasm: wasm::compile_files(&members, &cache),
         socket_lifetime: lifetimes::socket_lifetime(&members),
         background_identities: Arc::default(),
         has_thenables: lifetimes::has_thenables(&members),

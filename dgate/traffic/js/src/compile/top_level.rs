@@ -36,7 +36,7 @@ pub(super) fn collect(members: &[Arc<PreparedModule>]) -> Vec<TopLevel> {
                 member.env.clone()
             },
             is_script: member.transpiled.exports.is_empty(),
-            hides_webassembly: member.has_fallback_for_webassembly(),
+            hides_webassembly: member.is_bundled_without_webassembly(),
             is_worker: member.module.api == ModuleApi::Workers,
             legacy: member
                 .is_v1()

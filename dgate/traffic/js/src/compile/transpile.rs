@@ -1,10 +1,10 @@
 //! Turns a module's source into the code that the engine compiles, and finds what the code imports
 //! and uses. The results depend on no setting except the language and the API.
 
-use super::cache::{self, CodeCache};
 use super::imports::specifiers;
 use super::{Fault, legacy, usage};
 use crate::builtins;
+use crate::engine::code_cache::{self, CodeCache};
 use dgate_model::code_store::CodeKey;
 use dgate_model::input::source_map::InlineMap;
 use dgate_model::resource::{EnvValue, Language, Module, ModuleApi};
@@ -29,16 +29,23 @@ pub(super) fn analyze(module: &Module, cache: &CodeCache) -> Result<Analysis, Ve
         let detail = shipped::unknown_plugin_error(package);
         return Err(vec![Fault::new(&module.name, None, detail)]);
     }
+    if module.wasm.is_some() && !cfg!(feature = "wasm") {
+        return Err(vec![Fault::new(
+            &module.name,
+            None,
+            super::wasm::NO_FEATURE,
+        )]);
+    }
     let key = source_key(module);
     let transpiled = if module.api == ModuleApi::V1 {
-        cache.get_or_compile(cache::key(&[b"v1", &key.0]), || {
+        cache.get_or_compile(code_cache::key(&[b"v1", &key.0]), || {
             transpile(module).map(legacy::with_lowercase_imports)
         })?
     } else {
         cache.get_or_compile(key, || transpile(module))?
     };
     prepare_builtins(module, &transpiled);
-    let inline_map = cache.get_or_compile(cache::key(&[b"inline map", &key.0]), || {
+    let inline_map = cache.get_or_compile(code_cache::key(&[b"inline map", &key.0]), || {
         InlineMap::from_source(module.code()).ok_or(())
     });
     Ok(Analysis {
@@ -50,7 +57,7 @@ pub(super) fn analyze(module: &Module, cache: &CodeCache) -> Result<Analysis, Ve
 
 fn source_key(module: &Module) -> CodeKey {
     let language = format!("{:?}", language(module));
-    cache::key(&[b"source", language.as_bytes(), module.code().as_bytes()])
+    code_cache::key(&[b"source", language.as_bytes(), module.code().as_bytes()])
 }
 
 pub(super) fn language(module: &Module) -> dgate_typescript::Language {

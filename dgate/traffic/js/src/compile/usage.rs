@@ -6,7 +6,7 @@
 
 use super::PreparedModule;
 use crate::builtins;
-use dgate_model::resource::ModuleApi;
+use dgate_model::resource::{ModuleApi, WasmFiles};
 use dgate_typescript::usage::{Action, Owner, Query, Use};
 use std::sync::Arc;
 
@@ -88,15 +88,18 @@ impl PreparedModule {
                 .any(|occurrence| occurrence.action == Action::Extend)
     }
 
-    /// Whether the module tests for the global `WebAssembly`. It probably has a JavaScript
-    /// fallback, which runs only if the global is missing. A Worker always gets the global, because
-    /// code for Cloudflare may use it without a test.
-    pub(super) fn has_fallback_for_webassembly(&self) -> bool {
+    /// Whether the module is a bundle of release 4.0 that tests for the global `WebAssembly`. That
+    /// release hid the global and left the bundle's `.wasm` imports empty, so only the bundle's
+    /// JavaScript fallback works. Later bundles have a list of files.
+    pub(super) fn is_bundled_without_webassembly(&self) -> bool {
         let is_test = |occurrence: &Use| {
             is_access(occurrence)
                 || occurrence.owner == Owner::GlobalScope && occurrence.action == Action::Test
         };
-        self.module.api != ModuleApi::Workers && self.uses("WebAssembly").any(is_test)
+        self.module.api != ModuleApi::Workers
+            && self.uses("WebAssembly").any(is_test)
+            && dgate_typescript::is_bundle(&self.module.source)
+            && WasmFiles::listed_in(&self.module.source).is_none()
     }
 
     /// Whether the module reads `RegExp.$1` or a related property.
@@ -188,13 +191,21 @@ mod tests {
     }
 
     #[test]
-    fn finds_tests_for_webassembly() {
-        let with = ["typeof  WebAssembly", "globalThis.WebAssembly"];
-        let without = ["WebAssembly.compile(bytes)"];
+    fn hides_webassembly_only_from_older_bundles_that_test_for_it() {
+        let bundle = |code: &str| format!("{}\n{code}", dgate_typescript::BUNDLE);
+        let mut current = bundle("typeof WebAssembly");
+        dgate_model::resource::WasmFiles::default().add_list(&mut current);
         check(
-            PreparedModule::has_fallback_for_webassembly,
-            &with,
-            &without,
+            PreparedModule::is_bundled_without_webassembly,
+            &[
+                &bundle("typeof WebAssembly"),
+                &bundle("globalThis.WebAssembly"),
+            ],
+            &[
+                "typeof WebAssembly",
+                &bundle("WebAssembly.compile(bytes)"),
+                &current,
+            ],
         );
     }
 

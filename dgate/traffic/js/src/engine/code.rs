@@ -27,6 +27,8 @@ pub(crate) struct Code {
     /// Used instead of `modules` if the group is a single classic script that calls
     /// `addEventListener`.
     pub(crate) script: Option<Script>,
+    #[cfg(feature = "wasm")]
+    pub(crate) wasm: super::wasm_code::WasmCode,
     pub(crate) socket_lifetime: SocketLifetime,
     pub(crate) background_identities: BackgroundIdentities,
     /// Whether the sources may define custom thenables.
@@ -71,7 +73,7 @@ pub(crate) struct TopLevel {
     /// Whether the module has no exports. Such a script may use `addEventListener`, and expects its
     /// `env` values as globals.
     pub(crate) is_script: bool,
-    /// Whether the global `WebAssembly` must not exist.
+    /// Whether the global `WebAssembly` must not exist, because the bundle lacks its files.
     pub(crate) hides_webassembly: bool,
     /// Whether the module has `api: workers`.
     pub(crate) is_worker: bool,

@@ -5,7 +5,7 @@
 //! The main submodules are:
 //!
 //! - Per gateway: `services`, `cache`, `store`, `threads` and `host_environment`.
-//! - Per module: `code`, `module_info`, `env`, `links`, `metrics`, `exception_log`, `websockets` and
+//! - Per module: `code`, `wasm_code`, `module_info`, `env`, `links`, `metrics`, `exception_log`, `websockets` and
 //!   `source_maps`.
 //! - Per engine: `vm`, `glue`, `resources` and `collection`.
 //! - Per hook invocation: `call`, `forwarding`, `operation`, `waits`, `channel`, `failure` and
@@ -13,6 +13,7 @@
 //! - Received bodies: `body_owners`, `gateway_error` and `grpc_trailers`.
 //! - CPU limits and scheduling: `clock`, `watchdog`, `queue`, `pausable`, `offload` and `long_calls`.
 //! - Value conversion: `text`, `header_strings`, `json`, `json_reader`, `keys` and `shapes`.
+//! - `code_cache` keeps compiled code.
 //! - `invoke` calls JavaScript functions.
 //! - `regexp` speeds up frequently used regular expressions.
 //! - `profiler` records CPU profiles.
@@ -27,6 +28,7 @@ mod causes;
 pub(super) mod channel;
 pub(super) mod clock;
 pub(super) mod code;
+pub(super) mod code_cache;
 pub(super) mod collection;
 pub(super) mod config_schema;
 pub(super) mod credentials;
@@ -89,5 +91,7 @@ pub(super) mod threads;
 pub(super) mod vm;
 pub(super) mod waits;
 pub(super) mod warnings;
+#[cfg(feature = "wasm")]
+pub(super) mod wasm_code;
 pub(super) mod watchdog;
 pub(super) mod websockets;

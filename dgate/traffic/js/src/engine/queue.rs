@@ -63,6 +63,7 @@ pub(crate) struct EngineQueue {
     /// Whether an entry is suspended. That entry may have started without a permit.
     is_paused: AtomicBool,
     resumed: Notify,
+    uses_wasm: AtomicBool,
 }
 
 /// Permission to enter an engine, released on drop.
@@ -80,7 +81,14 @@ impl EngineQueue {
 
     /// Whether the next entry should be offloaded.
     pub(crate) fn should_offload(&self) -> bool {
+        // Pausing inside WebAssembly would hold up the fiber that has done so earlier.
         self.expects_slow_entry() && on_worker()
+            || self.uses_wasm.load(Relaxed) && fiber::has_paused_wasm()
+    }
+
+    #[cfg(feature = "wasm")]
+    pub(crate) fn set_uses_wasm(&self) {
+        self.uses_wasm.store(true, Relaxed);
     }
 
     /// Whether the next entry is expected to be slow.

@@ -140,6 +140,8 @@ impl WatchedEngine {
         };
         if clock.is_due() || clock.is_time_slice_exhausted() {
             self.interrupt_flag.request();
+            #[cfg(feature = "wasm")]
+            dgate_wasm::request_interrupt();
         }
         let blocked_for = clock.since_pause();
         if blocked_for < BLOCKING_THRESHOLD {

@@ -63,6 +63,8 @@ pub(super) fn load<'js>(
         code.isolated.clone(),
     );
     raw::data::set(ctx, data)?;
+    #[cfg(feature = "wasm")]
+    builtins::wasm::attach(ctx, code, clock, memory)?;
     vm(ctx)?.mark_stack();
     let native = Object::new(ctx.clone())?;
     bridge::install(ctx, &native)?;

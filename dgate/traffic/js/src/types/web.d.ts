@@ -1,6 +1,6 @@
 // ---------------------------------------------------------------------------------------------------------------
 // Web globals, as specified by WHATWG and W3C. Everything that is not listed here does not exist in modules, such as
-// the DOM and WebAssembly. The messages of errors can change.
+// the DOM. The messages of errors can change.
 // ---------------------------------------------------------------------------------------------------------------
 
 // ---- bodies and headers ----

@@ -104,7 +104,7 @@ impl Node {
     }
 
     /// The mutable version of [`Self::at`].
-    pub(crate) fn at_mut(&mut self, pointer: &str) -> Option<&mut Node> {
+    pub fn at_mut(&mut self, pointer: &str) -> Option<&mut Node> {
         steps(pointer).try_fold(self, |node, step| match &mut node.value {
             Value::List(items) => items.get_mut(step.parse::<usize>().ok()?),
             Value::Map(entries) => {

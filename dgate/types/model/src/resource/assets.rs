@@ -13,12 +13,12 @@ use serde::{Deserialize, Deserializer, Serialize, de};
 use serde_json::Value as Json;
 use sha2::{Digest, Sha256};
 use std::borrow::Cow;
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::fmt;
 use std::sync::Arc;
 
-/// The maximum total size of a module's assets. It ensures that the base64-encoded assets and the
-/// largest allowed source fit within the default `admin.max_body`.
+/// The maximum total size of a module's assets and WebAssembly files. It ensures that their base64
+/// form and the largest allowed source fit within the default `admin.max_body`.
 pub const MAX_ASSETS: Size = Size::mib(32);
 
 /// The maximum number of asset files per module, matching Cloudflare's limit.
@@ -132,7 +132,7 @@ impl JsonSchema for RunWorkerFirst {
     }
 }
 
-/// The contents of asset files, indexed by hash.
+/// The contents of assets or WebAssembly files, indexed by hash.
 #[derive(Clone, Default)]
 pub struct AssetContents(BTreeMap<String, Arc<[u8]>>);
 
@@ -148,6 +148,19 @@ impl AssetContents {
     /// Returns the file contents with the given hash.
     pub fn get(&self, hash: &str) -> Option<&Arc<[u8]>> {
         self.0.get(hash)
+    }
+
+    /// Adds those of `hashes` that `other` has.
+    pub(super) fn copy_from<'a>(&mut self, other: &Self, hashes: impl Iterator<Item = &'a String>) {
+        for hash in hashes {
+            if let Some(content) = other.get(hash) {
+                self.0.insert(hash.clone(), content.clone());
+            }
+        }
+    }
+
+    pub(super) fn retain(&mut self, is_kept: impl Fn(&str) -> bool) {
+        self.0.retain(|hash, _| is_kept(hash));
     }
 
     /// Returns the total size of the contents in bytes.
@@ -182,8 +195,7 @@ impl<'de> Deserialize<'de> for AssetContents {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
         let mut contents = Self::default();
         for (hash, text) in BTreeMap::<String, String>::deserialize(deserializer)? {
-            let invalid =
-                |why: &str| de::Error::custom(format!("`{hash}` in `assets.contents` {why}"));
+            let invalid = |why: &str| de::Error::custom(format!("`{hash}` in `contents` {why}"));
             let content = BASE64.decode(text.as_bytes());
             let content = content.map_err(|_| invalid("has a value that is not base64"))?;
             // Contents are stored by hash and shared between modules, so an unverified hash would
@@ -232,47 +244,6 @@ impl Assets {
         }
         errors
     }
-
-    /// Copies the contents that an update omitted from the stored version.
-    pub(super) fn keep_contents(&mut self, stored: &Self) {
-        for hash in self.files.values() {
-            if let Some(content) = stored.contents.get(hash) {
-                self.contents.0.insert(hash.clone(), content.clone());
-            }
-        }
-    }
-
-    /// Removes the contents that the stored version already contains, so an update need not carry
-    /// them.
-    pub fn omit_stored_contents(&mut self, stored: &Self) {
-        self.contents
-            .0
-            .retain(|hash, _| stored.contents.get(hash).is_none());
-    }
-
-    /// Removes the contents that no file refers to.
-    pub(super) fn drop_unused_contents(&mut self) {
-        let used: BTreeSet<_> = self.files.values().collect();
-        self.contents.0.retain(|hash, _| used.contains(hash));
-    }
-
-    /// Returns an error message if a file's content is missing or the assets are too large. Call
-    /// this after merging in the stored contents.
-    pub fn problem(&self) -> Option<String> {
-        let mut files = self.files.iter();
-        if let Some((path, _)) = files.find(|(_, hash)| self.contents.get(hash).is_none()) {
-            return Some(format!(
-                "the content of the asset `{path}` is neither in `contents` nor in the stored module: send the module with its `directory`, or from an export"
-            ));
-        }
-        let size = self.contents.size();
-        if size > MAX_ASSETS.as_usize() {
-            return Some(format!(
-                "the assets have {size} bytes, more than {MAX_ASSETS}: serve large files from a service, or with the plugin `files`"
-            ));
-        }
-        None
-    }
 }
 
 fn is_file_path(path: &str) -> bool {
@@ -309,22 +280,5 @@ impl Spec {
             Self::Module(module) => module.assets.as_deref(),
             _ => None,
         }
-    }
-
-    /// The mutable version of [`Self::assets`].
-    pub fn assets_mut(&mut self) -> Option<&mut Assets> {
-        match self {
-            Self::Module(module) => module.assets.as_deref_mut(),
-            _ => None,
-        }
-    }
-
-    /// Serializes the declared fields together with the asset contents, for exports.
-    pub fn to_json_with_assets(&self) -> Json {
-        let mut json = self.to_json();
-        if let Some(assets) = self.assets() {
-            json["assets"]["contents"] = assets.contents.to_json();
-        }
-        json
     }
 }

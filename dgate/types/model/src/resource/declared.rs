@@ -56,13 +56,14 @@ impl fmt::Debug for Declared {
 
 impl Declared {
     /// Compares the user's `json` with serde's output, and records the fields that differ. The
-    /// field at the `sensitive` pointer is never recorded.
-    fn new(mut json: Json, serialized: &Map<String, Json>, sensitive: Option<&str>) -> Self {
-        if let Some(pointer) = sensitive
-            && let Some((parent, last)) = pointer.rsplit_once('/')
-            && let Some(Json::Object(fields)) = json.pointer_mut(parent)
-        {
-            fields.remove(last);
+    /// fields at the `sensitive` pointers are never recorded.
+    fn new(mut json: Json, serialized: &Map<String, Json>, sensitive: &[&str]) -> Self {
+        for pointer in sensitive {
+            if let Some((parent, last)) = pointer.rsplit_once('/')
+                && let Some(Json::Object(fields)) = json.pointer_mut(parent)
+            {
+                fields.remove(last);
+            }
         }
         // Earlier releases and the CLI only understand the long form of a plugin entry and the
         // short form of a module entry.
@@ -122,7 +123,7 @@ impl Spec {
     /// Records the declared form from `input`, the JSON that the resource was deserialized from.
     pub(super) fn record_declared_form(&mut self, input: Json) {
         if let Json::Object(serialized) = self.serialized() {
-            let declared = Declared::new(input, &serialized, sensitive_pointer(self.key().kind));
+            let declared = Declared::new(input, &serialized, sensitive_pointers(self.key().kind));
             if let Some(slot) = self.declared_mut() {
                 *slot = declared;
             }
@@ -202,15 +203,15 @@ impl Spec {
     }
 }
 
-/// Returns the JSON pointer of a kind's write-only field.
-fn sensitive_pointer(kind: Kind) -> Option<&'static str> {
+/// Returns the JSON pointers of a kind's write-only fields.
+fn sensitive_pointers(kind: Kind) -> &'static [&'static str] {
     match kind {
-        Kind::Secret => Some("/data"),
-        Kind::Domain => Some("/key"),
-        Kind::Service => Some("/tls/client_key"),
-        Kind::Consumer => Some("/credentials"),
-        Kind::Module => Some("/assets/contents"),
-        _ => None,
+        Kind::Secret => &["/data"],
+        Kind::Domain => &["/key"],
+        Kind::Service => &["/tls/client_key"],
+        Kind::Consumer => &["/credentials"],
+        Kind::Module => &["/assets/contents", "/wasm/contents"],
+        _ => &[],
     }
 }
 

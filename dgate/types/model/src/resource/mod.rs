@@ -23,6 +23,7 @@ mod legacy_fields;
 pub mod masks;
 mod missing;
 mod module;
+mod module_files;
 mod module_use;
 mod namespace;
 mod net;
@@ -41,6 +42,7 @@ mod state;
 mod stored_json;
 mod stream;
 mod timestamp;
+mod wasm;
 
 pub use access_log::AccessLog;
 pub(crate) use assets::MAX_RULES;
@@ -68,6 +70,7 @@ pub(crate) use module::SourceTooLarge;
 pub use module::{
     Isolation, Language, MAX_SOURCE, Module, ModuleApi, ModuleLimits, OnError, Overlap, Permissions,
 };
+pub use module_files::{FILE_FIELDS, FileSet};
 pub use namespace::Namespace;
 pub use net::{NetPermission, NetPermissionError};
 pub use outbound_proxy::OutboundProxy;
@@ -81,6 +84,7 @@ pub use state::{Authorship, FileDigest, KeyRing, ManualChange, Owner, Ownership,
 pub use state::{Declaration, Declarations, DigestKey, ReplacedValues, State, Stored};
 pub use stream::{Stream, StreamTls};
 pub use timestamp::rfc3339;
+pub use wasm::{WASM_FILES_IMPORT, WasmFiles};
 
 use crate::input::{Diagnostic, Node, Value, join, schema_of, typed_at};
 use serde_json::Value as Json;
@@ -415,9 +419,7 @@ impl Spec {
                 (Self::Stream(stream), errors)
             }
         };
-        if let Some(assets) = spec.assets_mut() {
-            assets.drop_unused_contents();
-        }
+        spec.drop_unused_contents();
         if kind != Kind::Document {
             spec.record_declared_form(node.to_json());
         }

@@ -2,7 +2,7 @@
 
 use super::declared::Declared;
 use super::queue::ConsumedQueue;
-use super::{Assets, Cron, EnvValue, NetPermission, default_namespace, is_default};
+use super::{Assets, Cron, EnvValue, NetPermission, WasmFiles, default_namespace, is_default};
 use crate::input::{Diagnostic, NAME, Node, join};
 use crate::shipped;
 use dgate_core::units::{Duration, Size};
@@ -53,6 +53,9 @@ pub struct Module {
     /// can have an empty source.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub assets: Option<Box<Assets>>,
+    /// The WebAssembly files that the source uses. The commands that bundle a module set this field.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub wasm: Option<Box<WasmFiles>>,
     /// Cron expressions, in UTC, that trigger the module's `scheduled` function. Each has five
     /// fields, or six with seconds first.
     #[serde(default, skip_serializing_if = "is_default")]
@@ -259,6 +262,7 @@ impl Module {
             package_version: None,
             env: BTreeMap::new(),
             assets: None,
+            wasm: None,
             schedule: Vec::new(),
             overlap: Overlap::default(),
             consumes: Vec::new(),
@@ -325,6 +329,9 @@ impl Module {
                     format!("`env` already defines `{name}`: rename one of them"),
                 );
             }
+        }
+        if let Some(detail) = self.wasm.as_ref().and_then(|wasm| wasm.check()) {
+            report(&["wasm", "files"], detail);
         }
         for (at, text) in self.schedule.iter().enumerate() {
             if let Err(error) = Cron::parse(text) {

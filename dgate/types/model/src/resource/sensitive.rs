@@ -39,7 +39,7 @@ impl Spec {
     }
 
     fn to_json_with(&self, sensitive: Option<Sensitive>) -> Json {
-        let mut json = self.to_json_with_assets();
+        let mut json = self.to_json_with_files();
         if let Some((pointer, value)) = sensitive
             && let Some((parent, last)) = pointer.rsplit_once('/')
             && let Some(Json::Object(fields)) = json.pointer_mut(parent)
@@ -63,13 +63,7 @@ impl Spec {
                 new.keep_credentials(old);
             }
             (Self::Service(new), Self::Service(old)) => keep_client_key(new, old),
-            (Self::Module(new), Self::Module(old)) => {
-                if let Some(new) = &mut new.assets
-                    && let Some(old) = &old.assets
-                {
-                    new.keep_contents(old);
-                }
-            }
+            (new @ Self::Module(_), old) => new.keep_contents(old),
             _ => {}
         }
     }

@@ -9,7 +9,7 @@ use dgate_cli::bundler::{Entry, NOT_BUNDLED, original_position};
 use dgate_js::{Fault, ModuleFile, read_module};
 use dgate_model::config::{ConfigError, Problem};
 use dgate_model::input::source_map::comment;
-use dgate_model::resource::{Language, Module};
+use dgate_model::resource::{Language, Module, WasmFiles};
 use dgate_typescript::{BUNDLE, SourceMap};
 use std::io::Write;
 use std::path::{Path, PathBuf};
@@ -32,12 +32,20 @@ pub(in crate::cli) struct Build {
     external: Vec<String>,
 }
 
+/// A built module.
+struct Output {
+    code: String,
+    wasm: Option<WasmFiles>,
+    /// The files that it was built from, except for the entry.
+    inputs: Vec<PathBuf>,
+}
+
 impl Build {
     pub(super) fn run(self) -> Result<ExitCode, String> {
         let file_error =
             |path: &Path, error: std::io::Error| format!("{}: {error}", path.display());
         let module = read_module(&self.file).map_err(|error| file_error(&self.file, error))?;
-        let (code, inputs) = match self.code(&module) {
+        let Output { code, wasm, inputs } = match self.code(&module) {
             Ok(built) => built,
             Err(problems) => {
                 eprintln!(
@@ -49,25 +57,44 @@ impl Build {
             }
         };
         let Some(out) = &self.out else {
+            if wasm.is_some() {
+                return Err("the module has WebAssembly files, which are written beside the output: add --out FILE".to_owned());
+            }
             ignore_broken_pipe(std::io::stdout().write_all(code.as_bytes()))?;
             return Ok(ExitCode::SUCCESS);
         };
-        let mut all_inputs = inputs.iter().chain([&self.file]);
-        if let Ok(target) = out.canonicalize()
-            && all_inputs.any(|file| file.canonicalize().is_ok_and(|file| file == target))
-        {
+        let is_input = |path: &Path| {
+            let mut all_inputs = inputs.iter().chain([&self.file]);
+            path.canonicalize().is_ok_and(|target| {
+                all_inputs.any(|file| file.canonicalize().is_ok_and(|file| file == target))
+            })
+        };
+        if is_input(out) {
             let out = out.display();
             return Err(format!("{out} is an input: choose another file for --out"));
         }
         let folder = out.parent().unwrap_or(Path::new(""));
         std::fs::create_dir_all(folder).map_err(|error| file_error(folder, error))?;
+        for (name, bytes) in wasm.iter().flat_map(WasmFiles::named_contents) {
+            let path = out.with_file_name(name);
+            if std::fs::read(&path).is_ok_and(|existing| existing == bytes) {
+                continue;
+            }
+            if is_input(&path) {
+                let path = path.display();
+                return Err(format!(
+                    "{path} is an input: choose another folder for --out"
+                ));
+            }
+            std::fs::write(&path, bytes).map_err(|error| file_error(&path, error))?;
+            eprintln!("dgate: wrote {}, {} bytes", path.display(), bytes.len());
+        }
         std::fs::write(out, &code).map_err(|error| file_error(out, error))?;
         eprintln!("dgate: wrote {}, {} bytes", out.display(), code.len());
         Ok(ExitCode::SUCCESS)
     }
 
-    /// Returns the generated JavaScript and the additional input files it was built from.
-    fn code(&self, module: &Module) -> Result<(String, Vec<PathBuf>), Vec<Problem>> {
+    fn code(&self, module: &Module) -> Result<Output, Vec<Problem>> {
         let external = |name: &str| {
             let mut names = self.external.iter();
             names.any(|external_name| external_name.trim_start_matches("./") == name)
@@ -79,7 +106,11 @@ impl Build {
                 Language::JavaScript,
                 &*bundled.source,
             ))?;
-            return Ok((bundled.source, bundled.inputs));
+            return Ok(Output {
+                code: bundled.source,
+                wasm: bundled.wasm,
+                inputs: bundled.inputs,
+            });
         }
         self.check(module.clone())?;
         let language = match module.language {
@@ -89,13 +120,16 @@ impl Build {
         let to_problem = |d: dgate_typescript::Diagnostic| {
             problem(Some(self.file.clone()), Some((d.line, d.column)), d.message)
         };
-        match dgate_typescript::transpile(&module.name, &module.source, language) {
-            Ok(out) => match &out.map {
-                Some(map) => Ok((self.append_source_map(&out.code, map), Vec::new())),
-                None => Ok((out.code, Vec::new())),
-            },
-            Err(found) => Err(found.into_iter().map(to_problem).collect()),
+        let out = dgate_typescript::transpile(&module.name, &module.source, language)
+            .map_err(|found| found.into_iter().map(to_problem).collect::<Vec<_>>())?;
+        let wasm = module.wasm.as_deref().cloned();
+        let mut code = out.code;
+        if let Some(map) = &out.map {
+            code = self.append_source_map(&code, map);
+            wasm.clone().unwrap_or_default().add_list(&mut code);
         }
+        let inputs = Vec::new();
+        Ok(Output { code, wasm, inputs })
     }
 
     /// Rejects a module that no gateway would accept, such as one with an unavailable import.

@@ -238,6 +238,9 @@ pub(super) fn module_resources<'a>(
         }
         let name = &module.name;
         let mut resource = json!({"name": name, "type": module.language, "source": module.source});
+        if let Some(wasm) = &module.wasm {
+            resource["wasm"] = wasm.to_json();
+        }
         if let Some(fields) = resource.as_object_mut()
             && let Value::Object(extra_fields) = extra_fields(name)
         {

@@ -139,7 +139,7 @@ fn add_package(
     let mut inputs = vec![package.manifest];
     let bundled = Entry::for_module(&package.entry, &module).bundle(&|_| false);
     if let Some(bundled) = bundled.map_err(failed)? {
-        module.source = bundled.source.into();
+        bundled.apply_to(&mut module);
         warnings.extend(bundled.warnings);
         inputs.extend(bundled.inputs);
     }
@@ -264,7 +264,7 @@ fn bundle_modules(
         match Entry::for_module(path, module).bundle(&is_module) {
             Ok(None) => {}
             Ok(Some(bundled)) => {
-                module.source = bundled.source.into();
+                bundled.apply_to(module);
                 warnings.extend(bundled.warnings);
                 inputs.extend(
                     bundled

@@ -1,6 +1,5 @@
-//! Stubs for imports that DGate does not support: Node modules, individual Node exports, and
-//! WebAssembly. A stub loads successfully and throws only when used, because packages import much
-//! that they never call.
+//! Stubs for imports that DGate does not support: Node modules and individual Node exports. A stub
+//! loads successfully and throws only when used, because packages import much that they never call.
 //!
 //! This file generates whole-module stubs from the scripts in this folder. `exports` handles
 //! individual exports.
@@ -26,6 +25,12 @@ pub(super) enum StubScope {
 impl StubScope {
     fn includes(self, file: &str) -> bool {
         matches!(self, Self::Everywhere) || package(file).is_some()
+    }
+
+    /// Whether `file` may import a stub. Any script may read its WebAssembly with `fs`.
+    fn allows(self, esbuild: &Esbuild, file: &str, import: &str) -> bool {
+        self.includes(file)
+            || is_file_system(import) && super::wasm::script_names_file(&esbuild.root.join(file))
     }
 }
 
@@ -120,7 +125,8 @@ impl MissingImports {
         let load_time_imports = graph.static_imports();
         node_errors.retain(|message| {
             let import = (&*message.file, message.node_module().unwrap_or_default());
-            !self.stub_scope.includes(&message.file) && load_time_imports.contains(&import)
+            !self.stub_scope.allows(esbuild, import.0, import.1)
+                && load_time_imports.contains(&import)
         });
         if !node_errors.is_empty() {
             return Err(node_errors);
@@ -141,7 +147,9 @@ impl MissingImports {
         }
         for (import, files) in importers {
             let name = import.trim_start_matches("node:");
-            let allows_stubs = files.iter().any(|file| self.stub_scope.includes(file));
+            let allows_stubs = files
+                .iter()
+                .any(|file| self.stub_scope.allows(esbuild, file, import));
             let packages = files.iter().filter_map(|file| package(file));
             self.packages.extend(packages.map(str::to_owned));
             let reason = Value::from(unavailable(import, files));
@@ -166,17 +174,12 @@ impl MissingImports {
 
     /// Whether only `fs` is missing. This is usually harmless, because most database drivers use it
     /// only to read an optional certificate.
-    pub(super) fn is_only_file_system(&self, graph: &Graph) -> bool {
-        self.node_apis
-            .iter()
-            .all(|name| name == "fs" || name == "fs/promises")
-            && graph
-                .inputs()
-                .all(|input| webassembly_file(input).is_none())
+    pub(super) fn is_only_file_system(&self) -> bool {
+        self.node_apis.iter().all(|name| is_file_system(name))
     }
 
     /// Returns warnings that list the unsupported imports.
-    pub(super) fn warnings(&self, graph: &Graph) -> Vec<String> {
+    pub(super) fn warnings(&self) -> Vec<String> {
         let mut warnings = Vec::new();
         if !self.node_apis.is_empty() {
             let names = Vec::from_iter(self.node_apis.iter().map(String::as_str)).join(", ");
@@ -187,13 +190,6 @@ impl MissingImports {
         if !self.packages.is_empty() {
             let names = Vec::from_iter(self.packages.iter().map(String::as_str)).join(", ");
             warnings.push(format!("these packages import such a module: {names}"));
-        }
-        let files: BTreeSet<_> = graph.inputs().filter_map(webassembly_file).collect();
-        if !files.is_empty() {
-            let names = Vec::from_iter(files).join(", ");
-            warnings.push(format!(
-                "DGate does not support WebAssembly, so code throws when it runs these files: {names}"
-            ));
         }
         warnings
     }
@@ -226,10 +222,8 @@ fn uninstalled_package_stub(name: &str) -> String {
     )
 }
 
-/// The file name of an input such as `lib/draw.wasm?module`.
-fn webassembly_file(input: &str) -> Option<&str> {
-    let name = input.rsplit('/').next()?.split('?').next()?;
-    (super::imports::extension(name.as_ref()) == "wasm").then_some(name)
+fn is_file_system(import: &str) -> bool {
+    matches!(import.trim_start_matches("node:"), "fs" | "fs/promises")
 }
 
 /// Generates a CommonJS stub for an unsupported Node module.

@@ -38,7 +38,6 @@ pub(super) const MODULES: &[Builtin] = &[
     part!("web/pattern").natives(&[pattern::install]).globals(&["URLPattern"]),
     part!("web/performance").globals(&["Performance", "performance"]),
     part!("web/text").globals(&["TextDecoderStream", "TextEncoderStream"]),
-    part!("web/webassembly").globals(&["WebAssembly"]),
 ];
 
 /// Installs the native functions for URLs, encodings and the console on `native`.

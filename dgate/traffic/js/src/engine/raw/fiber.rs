@@ -4,6 +4,9 @@
 //! [`run`] starts a *fiber* (a stackful coroutine). When the fiber calls [`pause`], `run` returns,
 //! and a spawned task resumes the fiber in between the worker's other tasks. A fiber never migrates
 //! to another thread, because its frames hold locks and pointers to thread-locals.
+//!
+//! wasmtime keeps a thread's calls in a list, and aborts the process unless they end in reverse
+//! order. Of the fibers that pause with such calls on their stack, only the newest may continue.
 
 use corosensei::stack::DefaultStack;
 use corosensei::{Coroutine, CoroutineResult, Yielder};
@@ -12,9 +15,10 @@ use std::cell::{Cell, RefCell};
 use std::mem::ManuallyDrop;
 use std::pin::Pin;
 use std::ptr::NonNull;
+use std::sync::Arc;
 use std::task::{Context, Poll, ready};
 use std::thread::ThreadId;
-use tokio::sync::oneshot;
+use tokio::sync::{Notify, oneshot};
 
 /// The JavaScript stack limit, which allows about 10,000 nested calls, as in V8.
 pub(crate) const JAVASCRIPT_BYTES: usize = 6 * 1024 * 1024;
@@ -35,6 +39,31 @@ thread_local! {
     static SPARE_STACKS: RefCell<Vec<DefaultStack>> = const { RefCell::new(Vec::new()) };
     /// The fiber that this thread is currently running.
     static RUNNING: Cell<Running> = const { Cell::new(None) };
+    /// Whether the running code has WebAssembly calls on its stack.
+    static IS_ORDERED: Cell<bool> = const { Cell::new(false) };
+    /// The number of paused fibers that have such calls.
+    static PAUSED_IN_ORDER: Cell<usize> = const { Cell::new(0) };
+    /// Wakes those fibers when the newest has continued.
+    static NEWEST_RESUMED: Arc<Notify> = Arc::default();
+}
+
+/// Runs a call that must end before the thread's earlier ones continue.
+#[cfg(feature = "wasm")]
+#[inline]
+pub(crate) fn in_order<T>(call: impl FnOnce() -> T) -> T {
+    struct Restore(bool);
+    impl Drop for Restore {
+        fn drop(&mut self) {
+            IS_ORDERED.set(self.0);
+        }
+    }
+    let _restore = Restore(IS_ORDERED.replace(true));
+    call()
+}
+
+/// Whether a fiber of this thread is paused inside WebAssembly.
+pub(crate) fn has_paused_wasm() -> bool {
+    PAUSED_IN_ORDER.get() > 0
 }
 
 /// Restores [`RUNNING`] after a stack switch, even during a panic.
@@ -84,6 +113,26 @@ pub(crate) fn on_large_stack<T>(work: impl FnOnce() -> T) -> Option<T> {
 
 /// Suspends the current fiber so that other tasks can run. Does nothing outside a fiber.
 pub(crate) fn pause(until: ResumeEvent) {
+    if !IS_ORDERED.get() || !can_pause() {
+        return suspend(until);
+    }
+    let position = PAUSED_IN_ORDER.get() + 1;
+    PAUSED_IN_ORDER.set(position);
+    IS_ORDERED.set(false);
+    let newest_resumed = NEWEST_RESUMED.with(Arc::clone);
+    // The fiber continues in the same poll in which this ends, so it is still the newest then.
+    suspend(Box::pin(async move {
+        until.await;
+        while PAUSED_IN_ORDER.get() != position {
+            newest_resumed.notified().await;
+        }
+    }));
+    IS_ORDERED.set(true);
+    PAUSED_IN_ORDER.set(position - 1);
+    NEWEST_RESUMED.with(|notify| notify.notify_waiters());
+}
+
+fn suspend(until: ResumeEvent) {
     let Some(yielder) = RUNNING.get() else { return };
     let _restore = RestoreRunning(Some(yielder));
     // SAFETY: `RUNNING` points to a yielder only while the thread is on the fiber stack that holds
@@ -99,6 +148,10 @@ pub(crate) enum Progress<R> {
 
 /// Runs `work` as a fiber. Requires a current-thread Tokio runtime.
 pub(crate) fn run<R: Send + 'static>(work: impl FnOnce() -> R + 'static) -> Progress<R> {
+    // A new fiber could pause, and outlast the WebAssembly call that has started it.
+    if IS_ORDERED.get() {
+        return Progress::Done(work());
+    }
     let Some(stack) = take_stack() else {
         return Progress::Done(work());
     };

@@ -3,7 +3,8 @@
 //! This file loads bytecode, reads buffers and strings, and enforces the memory limit. The
 //! submodules switch stacks (`fiber`), observe promises (`promises`), enforce CPU limits
 //! (`interrupts`), sample call stacks (`frames`, `sampler`), speed up frequent calls (`light`,
-//! `data`, `native`) and replace the regular expression matcher (`regexp`).
+//! `data`, `native`), replace the regular expression matcher (`regexp`) and share the memory of
+//! WebAssembly (`wasm`).
 //!
 //! Loading untrusted bytecode is equivalent to running native code. [`Bytecode`] therefore comes only
 //! from the compiler, or from the node's [`CodeStore`], which authenticates it. Buffer contents are
@@ -24,6 +25,8 @@ pub(crate) mod promises;
 pub(crate) mod regexp;
 pub(crate) mod sampler;
 mod script;
+#[cfg(feature = "wasm")]
+pub(crate) mod wasm;
 
 pub(crate) use script::Script;
 
@@ -270,6 +273,12 @@ impl Memory {
 
     pub(crate) fn total(&self) -> usize {
         self.used.load(Relaxed) + self.external.load(Relaxed)
+    }
+
+    /// The bytes that are left below the limit.
+    #[cfg(feature = "wasm")]
+    pub(crate) fn room(&self) -> usize {
+        self.limit.saturating_sub(self.total())
     }
 
     fn has_room(&self, size: usize) -> bool {

@@ -262,6 +262,33 @@ pub(crate) fn call_with<'js, const N: usize>(
     Ok(result)
 }
 
+/// Like [`call`], for any number of arguments. Throws if `function` is not callable.
+#[cfg(feature = "wasm")]
+pub(crate) fn call_with_list<'js>(
+    function: &Value<'js>,
+    arguments: &[Value<'js>],
+) -> Result<Value<'js>> {
+    let ctx = function.ctx();
+    let mut arguments: smallvec::SmallVec<_, 6> = arguments.iter().map(Value::as_raw).collect();
+    let count = arguments.len() as c_int;
+    // SAFETY: as in `call_with`.
+    unsafe {
+        let raw_ctx = ctx.as_raw().as_ptr();
+        let result = qjs::JS_Call(
+            raw_ctx,
+            function.as_raw(),
+            qjs::JS_UNDEFINED,
+            count,
+            arguments.as_mut_ptr(),
+        );
+        let value = Value::from_raw(ctx.clone(), result);
+        if qjs::JS_IsException(result) {
+            return Err(raise(value));
+        }
+        Ok(value)
+    }
+}
+
 /// Resumes a native function's panic, if any. rquickjs resumes panics when one of its operations
 /// fails, and converting the exception marker fails without changing the pending exception.
 #[cold]

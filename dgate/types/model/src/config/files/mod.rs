@@ -16,7 +16,7 @@ use super::assets::inline_assets;
 use crate::input::diagnostic::{Diagnostic, Span, join};
 use crate::input::text;
 use crate::input::{Key, Node, Value};
-use crate::resource::{MAX_SOURCE, SourceTooLarge};
+use crate::resource::{MAX_SOURCE, SourceTooLarge, WasmFiles};
 
 /// A field that can be read from a file.
 pub(super) struct Field {
@@ -119,11 +119,42 @@ pub(super) fn inline(bundle: &mut Node, dir: &dyn Fn(Span) -> PathBuf) -> (Files
             }
         }
     }
+    errors.extend(inline_wasm(bundle, &mut files));
     super::private_files::keep_users_files_private(bundle, dir);
     errors.extend(super::openapi::inline_in_bundle(bundle, dir, &mut files));
     // Assets come last, because they must not contain the files above.
     errors.extend(inline_assets(bundle, dir, &mut files));
     (files, errors)
+}
+
+/// Gives each module that `dgate module build` has written the WebAssembly files beside its source.
+fn inline_wasm(bundle: &mut Node, files: &mut Files) -> Vec<Diagnostic> {
+    let mut errors = Vec::new();
+    let Some(Value::List(modules)) = bundle.at_mut("/modules").map(|list| &mut list.value) else {
+        return errors;
+    };
+    for (at, module) in modules.iter_mut().enumerate() {
+        let pointer = format!("/modules/{at}/source");
+        let (Some(file), Some(source), None) = (
+            files.get(&pointer),
+            module.get("source"),
+            module.get("wasm"),
+        ) else {
+            continue;
+        };
+        match WasmFiles::read_beside(file, source.as_str().unwrap_or_default()) {
+            Ok((None, _)) => {}
+            Ok((Some(wasm), paths)) => {
+                module.set(&["wasm"], Node::from_json(&wasm.to_json()));
+                for path in paths {
+                    keep_private(&path);
+                    files.insert(format!("input {}", path.display()), path);
+                }
+            }
+            Err(detail) => errors.push(Diagnostic::new(pointer + "_file", source.span, detail)),
+        }
+    }
+    errors
 }
 
 impl Field {

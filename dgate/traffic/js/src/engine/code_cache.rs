@@ -20,7 +20,7 @@ type AnyCode = dyn Any + Send + Sync;
 static IN_USE: LazyLock<Mutex<HashMap<CodeKey, Weak<AnyCode>>>> = LazyLock::new(Mutex::default);
 
 /// Returns the key for a list of inputs. The first names the kind of result.
-pub(super) fn key(inputs: &[&[u8]]) -> CodeKey {
+pub(crate) fn key(inputs: &[&[u8]]) -> CodeKey {
     let mut digest = Context::new(&SHA256);
     for input in inputs {
         digest.update(&input.len().to_le_bytes());
@@ -32,7 +32,7 @@ pub(super) fn key(inputs: &[&[u8]]) -> CodeKey {
 }
 
 /// A result of a compiler, with its form in a [`CodeStore`].
-pub(super) trait Cacheable: Any + Send + Sync + Sized {
+pub(crate) trait Cacheable: Any + Send + Sync + Sized {
     fn encode(&self) -> Option<Cow<'_, [u8]>>;
     fn decode(bytes: Vec<u8>) -> Option<Self>;
 }
@@ -69,14 +69,14 @@ impl Cacheable for InlineMap {
 
 /// A gateway's access to the cache. The default has no store.
 #[derive(Clone, Default)]
-pub(super) struct CodeCache {
-    pub(super) store: Option<Arc<dyn CodeStore>>,
+pub(crate) struct CodeCache {
+    pub(crate) store: Option<Arc<dyn CodeStore>>,
 }
 
 impl CodeCache {
     /// Returns the code for `key` from memory or the store, or else from `compile`. Errors are not
     /// cached.
-    pub(super) fn get_or_compile<T: Cacheable, E>(
+    pub(crate) fn get_or_compile<T: Cacheable, E>(
         &self,
         key: CodeKey,
         compile: impl FnOnce() -> Result<T, E>,
@@ -110,7 +110,8 @@ impl CodeCache {
     }
 }
 
-fn find_in_use<T: Cacheable>(key: &CodeKey) -> Option<Arc<T>> {
+/// Returns the code for `key` if it is in memory.
+pub(crate) fn find_in_use<T: Cacheable>(key: &CodeKey) -> Option<Arc<T>> {
     let code = IN_USE.lock().get(key)?.upgrade()?;
     code.downcast().ok()
 }
