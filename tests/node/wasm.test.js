@@ -126,6 +126,15 @@ test("loops, start functions, memories, tables and instances end at their limits
   }
 });
 
+test("the wait for the compiler counts towards the wall limit", async () => {
+  const body = `for (let n = 0; ; n++) {
+    const withSection = [...Uint8Array.fromBase64("${KIT}"), 0, 4, 0, n & 255, n >> 8, n >> 16];
+    new WebAssembly.Module(new Uint8Array(withSection));
+  }`;
+  const problem = await resultOf(body, { limits: { wall: "200ms", cpu: "1m" } });
+  assert.equal(problem.code, "module_limit");
+});
+
 test("large bytes must be imported", async () => {
   const message = await resultOf("return WebAssembly.compile(new Uint8Array(5 << 20)).catch(String);");
   assert.match(message, /^CompileError: .*4 MiB.*import wasm from/);

@@ -22,8 +22,8 @@ const MAX_SUPPLIED_BYTES: usize = 4 << 20;
 /// Running code cannot compile more while the process has this many modules.
 const MAX_MODULES: usize = 2_000;
 
-/// How long top-level code waits for one module.
-const MAX_WAIT_WHILE_LOADING: Duration = Duration::from_secs(600);
+/// How long top-level code waits for the compiler in total.
+const MAX_WAIT_WHILE_LOADING: Duration = Duration::from_secs(300);
 
 /// How much of the code that nothing uses stays in memory.
 const MAX_RECENT_MODULES: usize = 128;
@@ -56,6 +56,16 @@ pub(crate) struct Requester<'a> {
     pub(crate) clock: &'a Clock,
     /// The running hook's `limits.wall`, or `None` for top-level code.
     pub(crate) wall_limit: Option<Duration>,
+}
+
+impl Requester<'_> {
+    /// How long the engine may still wait. Nothing else checks `limits.wall` during an entry, which
+    /// may compile one module after another.
+    pub(crate) fn time_left(&self) -> Duration {
+        let (elapsed, _) = self.clock.running().unwrap_or_default();
+        let limit = self.wall_limit.unwrap_or(MAX_WAIT_WHILE_LOADING);
+        limit.saturating_sub(elapsed)
+    }
 }
 
 fn key(bytes: &[u8]) -> CodeKey {
@@ -126,6 +136,10 @@ impl WasmCode {
         if Module::count() >= MAX_MODULES {
             return refuse("too many WebAssembly modules are in use: compile each one only once");
         }
+        let limit = requester.time_left();
+        if limit.is_zero() {
+            return refuse("there is no time left to compile the WebAssembly");
+        }
         let (sender, receiver) = mpsc::channel();
         let (done, is_done) = oneshot::channel::<()>();
         let cache = self.cache.clone();
@@ -138,7 +152,6 @@ impl WasmCode {
             drop(done);
         })?;
         let clock = requester.clock;
-        let limit = requester.wall_limit.unwrap_or(MAX_WAIT_WHILE_LOADING);
         let mut result = None;
         if !on_worker() {
             let wait = || result = receiver.recv_timeout(limit).ok();

@@ -1,6 +1,7 @@
 //! The native functions that compile and describe modules, and that find a group's files.
 
 use super::limits::{charge, engine, throw};
+use crate::engine::failure::Limit;
 use crate::engine::long_calls;
 use crate::engine::raw::{self, MemoryCharge};
 use crate::engine::text::Text;
@@ -81,9 +82,15 @@ fn compile<'js>(ctx: Ctx<'js>, source: Value<'js>) -> Result<CompiledModule> {
     let requester = Requester {
         namespace: &engine.code.namespace,
         clock: &engine.clock,
-        wall_limit: call.map(|call| call.module.limits.wall),
+        wall_limit: call.as_ref().map(|call| call.module.limits.wall),
     };
     let code = engine.code.wasm.compile(&bytes, &requester);
+    if let Some(call) = call
+        && code.is_err()
+        && requester.time_left().is_zero()
+    {
+        call.exceed(Limit::Wall);
+    }
     CompiledModule::new(&ctx, code.map_err(|error| throw(&ctx, error))?, &bytes)
 }
 
