@@ -1,13 +1,12 @@
 // `MessageEvent` and `CloseEvent`, which a `WebSocket` dispatches.
-import { dictionary, tag, usv } from "dgate:idl";
+import { dictionary, requireArguments, tag, usv } from "dgate:idl";
 
 /** Creates the event for a cloned value. Unlike the constructor, it keeps `undefined`. */
 export let messageEvent: (type: string, data: unknown) => MessageEvent;
 
 export class MessageEvent extends Event {
   #data: unknown = null;
-  readonly #origin: string = "";
-  readonly #lastEventId: string = "";
+  readonly #details: { origin: string; lastEventId: string } | undefined;
 
   static {
     messageEvent = (type, data) => {
@@ -18,21 +17,21 @@ export class MessageEvent extends Event {
   }
 
   constructor(...args: [type: string, init?: MessageEventInit]) {
-    super(...args);
+    if (args.length < 1) requireArguments(args, 1, "MessageEvent");
+    super(args[0], args[1]);
     if (args[1] === undefined) return;
     const { data = null, origin = "", lastEventId = "" } = dictionary(args[1], "event options");
     this.#data = data;
-    this.#origin = usv(origin);
-    this.#lastEventId = `${lastEventId}`;
+    this.#details = { origin: usv(origin), lastEventId: `${lastEventId}` };
   }
   get data() {
     return this.#data;
   }
   get origin() {
-    return this.#origin;
+    return this.#details?.origin ?? "";
   }
   get lastEventId() {
-    return this.#lastEventId;
+    return this.#details?.lastEventId ?? "";
   }
   get source() {
     return null;

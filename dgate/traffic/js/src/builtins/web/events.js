@@ -8,81 +8,129 @@ import { define, dictionary, enforceRange, isObject, load, requireArguments } fr
 
 const INTERNAL = {};
 
-let eventState, listenersChanged;
+// The flags of an event. A room creates an event for each member and message, so an event has few fields.
+const BUBBLES = 1, CANCELABLE = 2, COMPOSED = 4, TRUSTED = 8, CANCELED = 16;
+const DISPATCHING = 32, STOPPED = 64, STOPPED_NOW = 128, PASSIVE = 256;
+const DISPATCH_FLAGS = DISPATCHING | STOPPED | STOPPED_NOW | PASSIVE;
+
+let checkDispatchable, dispatchTo, callListener, removeListener, listenersChanged;
+
+// Numbers the listeners in the order of their registration.
+let registrations = 0;
+
+function parseFlags(options) {
+  const { bubbles, cancelable, composed } = dictionary(options, "event options");
+  return (bubbles ? BUBBLES : 0) | (cancelable ? CANCELABLE : 0) | (composed ? COMPOSED : 0);
+}
 
 export class Event {
-  #state;
-  constructor(type, options = undefined) {
-    requireArguments(arguments, 1, "Event");
-    const { bubbles, cancelable, composed } = dictionary(options, "event options");
-    this.#state = {
-      type: `${type}`, bubbles: Boolean(bubbles), cancelable: Boolean(cancelable), composed: Boolean(composed),
-      target: null, current: null, phase: 0, stop: false, stopNow: false, canceled: false,
-      passive: false, dispatching: false, trusted: false, time: native.now(),
-    };
+  #type;
+  #flags;
+  #target = null;
+  #time = native.now();
+  /** @param {[type: unknown, options?: unknown]} args */
+  constructor(...args) {
+    if (args.length === 0) requireArguments(args, 1, "Event");
+    this.#type = typeof args[0] === "string" ? args[0] : `${args[0]}`;
+    this.#flags = args[1] === undefined ? 0 : parseFlags(args[1]);
   }
   static {
-    eventState = (event) => {
-      if (!isObject(event) || !(#state in event)) throw new TypeError("the argument is not an Event");
-      return event.#state;
+    Object.defineProperty(this, "length", { value: 1 });
+    checkDispatchable = (event) => {
+      if (!isObject(event) || !(#flags in event)) throw new TypeError("the argument is not an Event");
+      if (event.#flags & DISPATCHING) throw new DOMException("the event is already being dispatched", "InvalidStateError");
+    };
+    // `types` is the target's `#listeners`.
+    dispatchTo = (target, types, event, trusted) => {
+      const listeners = types?.[event.#type], flags = event.#flags;
+      event.#flags = (trusted ? flags | TRUSTED : flags & ~TRUSTED) | DISPATCHING;
+      event.#target = target;
+      if (listeners !== undefined && !(flags & STOPPED)) {
+        if (listeners.callback !== undefined) callListener(listeners, target, event);
+        else {
+          const last = registrations;
+          for (const listener of listeners.values()) {
+            // A listener that was added during the dispatch does not get this event.
+            if (listener.number > last || event.#flags & STOPPED_NOW) break;
+            callListener(listener, target, event);
+          }
+        }
+      }
+      return !((event.#flags &= ~DISPATCH_FLAGS) & CANCELED);
+    };
+    callListener = (listener, target, event) => {
+      const { callback } = listener;
+      if (listener.once) removeListener(target, event.#type, listener.key);
+      if (listener.passive) event.#flags |= PASSIVE;
+      try {
+        if (typeof callback === "function") callback.call(target, event);
+        else {
+          const handle = callback.handleEvent;
+          if (typeof handle !== "function") throw new TypeError("handleEvent is not a function");
+          handle.call(callback, event);
+        }
+      } catch (error) {
+        load("dgate:console").reportError(error);
+      }
+      if (listener.passive) event.#flags &= ~PASSIVE;
     };
   }
   get type() {
-    return this.#state.type;
+    return this.#type;
   }
   get target() {
-    return this.#state.target;
+    return this.#target;
   }
   get srcElement() {
-    return this.#state.target;
+    return this.#target;
   }
   get currentTarget() {
-    return this.#state.current;
+    return this.#flags & DISPATCHING ? this.#target : null;
   }
   get eventPhase() {
-    return this.#state.phase;
+    return this.#flags & DISPATCHING ? 2 : 0;
   }
   get bubbles() {
-    return this.#state.bubbles;
+    return Boolean(this.#flags & BUBBLES);
   }
   get cancelable() {
-    return this.#state.cancelable;
+    return Boolean(this.#flags & CANCELABLE);
   }
   get composed() {
-    return this.#state.composed;
+    return Boolean(this.#flags & COMPOSED);
   }
   get defaultPrevented() {
-    return this.#state.canceled;
+    return Boolean(this.#flags & CANCELED);
   }
   get returnValue() {
-    return !this.#state.canceled;
+    return !(this.#flags & CANCELED);
   }
   set returnValue(value) {
     if (!value) this.preventDefault();
   }
   get cancelBubble() {
-    return this.#state.stop;
+    return Boolean(this.#flags & STOPPED);
   }
   set cancelBubble(value) {
-    if (value) this.#state.stop = true;
+    if (value) this.#flags |= STOPPED;
   }
   get isTrusted() {
-    return this.#state.trusted;
+    return Boolean(this.#flags & TRUSTED);
   }
   get timeStamp() {
-    return this.#state.time;
+    return this.#time;
   }
   composedPath() {
-    return this.#state.current === null ? [] : [this.#state.current];
+    return this.#flags & DISPATCHING ? [this.#target] : [];
   }
   stopPropagation() {
-    this.#state.stop = true;
+    this.#flags |= STOPPED;
   }
   stopImmediatePropagation() {
-    this.#state.stop = this.#state.stopNow = true;
+    this.#flags |= STOPPED | STOPPED_NOW;
   }
   preventDefault() {
-    if (this.#state.cancelable && !this.#state.passive) this.#state.canceled = true;
+    if (this.#flags & CANCELABLE && !(this.#flags & PASSIVE)) this.#flags |= CANCELED;
   }
 }
 for (const [name, value] of [["NONE", 0], ["CAPTURING_PHASE", 1], ["AT_TARGET", 2], ["BUBBLING_PHASE", 3]]) {
@@ -116,69 +164,29 @@ function listenerKey(callback, capture) {
   return capturingKeys.get(callback);
 }
 
-// Numbers the listeners in the order of their registration.
-let registrations = 0;
-
 export class EventTarget {
-  // For each type, a map from `listenerKey` to the listener.
+  // For each type, its only listener, or a map from `listenerKey` to each of its listeners.
   #listeners = null;
 
   static {
     addListener = (target, type, callback, capture, once, passive) => {
-      const types = (target.#listeners ??= new Map());
-      let listeners = types.get(type);
-      if (listeners === undefined) types.set(type, (listeners = new Map()));
-      const key = listenerKey(callback, capture);
-      if (listeners.has(key)) return;
-      listeners.set(key, { callback, capture, once, passive, number: ++registrations });
+      const types = (target.#listeners ??= { __proto__: null }), known = types[type];
+      const key = listenerKey(callback, capture), listener = { key, callback, once, passive, number: ++registrations };
+      if (known === undefined) types[type] = listener;
+      else if (known.callback !== undefined) {
+        if (known.key !== key) types[type] = new Map([[known.key, known], [key, listener]]);
+      } else if (!known.has(key)) known.set(key, listener);
       listenersChanged(target, type);
     };
-    hasListeners = (target, type) => target.#listeners?.has(type) ?? false;
-    dispatch = (target, event, trusted) => {
-      const state = eventState(event), list = target.#listeners?.get(state.type);
-      state.trusted = trusted;
-      state.target = target;
-      if (list !== undefined && !state.stop) {
-        state.dispatching = true;
-        state.phase = 2;
-        state.current = target;
-        target.#invoke(list, event, state);
-        state.phase = 0;
-        state.current = null;
-        state.dispatching = false;
-      }
-      state.passive = state.stop = state.stopNow = false;
-      return !state.canceled;
+    removeListener = (target, type, key) => {
+      const types = target.#listeners, known = types?.[type];
+      if (known === undefined) return;
+      const wasLast = known.callback !== undefined ? known.key === key : known.delete(key) && known.size === 0;
+      if (wasLast) delete types[type];
+      listenersChanged(target, type);
     };
-  }
-
-  #invoke(list, event, state) {
-    const last = registrations;
-    for (const listener of list.values()) {
-      // A listener that was added during the dispatch does not get this event.
-      if (listener.number > last) break;
-      const { callback } = listener;
-      if (listener.once) this.#remove(state.type, callback, listener.capture);
-      state.passive = listener.passive;
-      try {
-        if (typeof callback === "function") callback.call(this, event);
-        else {
-          const handle = callback.handleEvent;
-          if (typeof handle !== "function") throw new TypeError("handleEvent is not a function");
-          handle.call(callback, event);
-        }
-      } catch (error) {
-        load("dgate:console").reportError(error);
-      }
-      state.passive = false;
-      if (state.stopNow) break;
-    }
-  }
-  #remove(type, callback, capture) {
-    const listeners = this.#listeners?.get(type);
-    if (!listeners?.delete(listenerKey(callback, capture))) return;
-    if (listeners.size === 0) this.#listeners.delete(type);
-    listenersChanged(this, type);
+    hasListeners = (target, type) => target.#listeners?.[type] !== undefined;
+    dispatch = (target, event, trusted) => dispatchTo(target, target.#listeners, event, trusted);
   }
 
   addEventListener(type, callback, options = undefined) {
@@ -190,17 +198,17 @@ export class EventTarget {
     if (signal !== undefined && !isSignal(signal)) throw new TypeError("the signal option is not an AbortSignal");
     if (callback === null || callback === undefined || signal?.aborted) return;
     addListener(this, type, callback, Boolean(capture), Boolean(once), Boolean(passive));
-    if (signal !== undefined) onAbort(signal, () => this.#remove(type, callback, Boolean(capture)));
+    if (signal !== undefined) onAbort(signal, () => removeListener(this, type, listenerKey(callback, capture)));
   }
   removeEventListener(type, callback, options = undefined) {
     const _ = this.#listeners;
     requireArguments(arguments, 2, "removeEventListener");
-    this.#remove(`${type}`, callback, Boolean(isObject(options) ? options.capture : options));
+    removeListener(this, `${type}`, listenerKey(callback, isObject(options) ? options.capture : options));
   }
   dispatchEvent(event) {
     const _ = this.#listeners;
     requireArguments(arguments, 1, "dispatchEvent");
-    if (eventState(event).dispatching) throw new DOMException("the event is already being dispatched", "InvalidStateError");
+    checkDispatchable(event);
     return dispatch(this, event, false);
   }
 }
