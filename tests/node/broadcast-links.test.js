@@ -99,6 +99,9 @@ test("stateless gateways share channels through Redis, with the manual's permiss
     await waitForSubscribers(2);
     await publish(first, [text]);
     assert.deepEqual([await members[0].take(1), await members[1].take(1)], [[text], [text]]);
+    await redis.ask("CLIENT KILL TYPE normal");
+    await publish(first, ["after an idle timeout"]);
+    for (const member of members.slice(0, 2)) assert.deepEqual(await member.take(1), ["after an idle timeout"]);
 
     await redis.stop();
     for (const gateway of gateways) await until("the failure", () => isFailing(gateway));

@@ -72,7 +72,7 @@ impl RedisLink {
         let mut publisher = self.server.connect().await?;
         let (pings, batches) = self.server.with_timeout(self.subscribe()).await?.split();
         // An empty batch shows whether the user may publish.
-        self.publish(&mut publisher, self.outbox.encode(&[]))
+        self.publish(&mut publisher, &self.outbox.encode(&[]))
             .await?;
         self.failing.clear();
         tokio::select! {
@@ -91,15 +91,24 @@ impl RedisLink {
 
     async fn send_batches(&self, mut publisher: Connection) -> Result<(), BoxError> {
         while let Some(posts) = self.outbox.next().await {
-            let published = self.publish(&mut publisher, self.outbox.encode(&posts));
-            published
-                .await
-                .inspect_err(|_| self.outbox.discard(posts.len()))?;
+            let batch = self.outbox.encode(&posts);
+            let sent = self.send_batch(&mut publisher, &batch).await;
+            sent.inspect_err(|_| self.outbox.discard(posts.len()))?;
         }
         Ok(())
     }
 
-    async fn publish(&self, publisher: &mut Connection, batch: Vec<u8>) -> Result<(), BoxError> {
+    /// Tries again on a new connection, because servers and load balancers close idle ones. The
+    /// receivers drop a batch that arrives twice.
+    async fn send_batch(&self, publisher: &mut Connection, batch: &[u8]) -> Result<(), BoxError> {
+        if self.publish(publisher, batch).await.is_ok() {
+            return Ok(());
+        }
+        *publisher = self.server.connect().await?;
+        self.publish(publisher, batch).await
+    }
+
+    async fn publish(&self, publisher: &mut Connection, batch: &[u8]) -> Result<(), BoxError> {
         let mut command = redis::cmd("PUBLISH");
         command.arg(&self.channel).arg(batch);
         let published = command.exec_async(&mut publisher.commands);
