@@ -267,6 +267,75 @@ test("a shutdown ends event streams instead of waiting for them", async (t) => {
   assert.deepEqual([await stream.rest(), await stream.ended, await socket.closed], [[], true, 1001]);
 });
 
+test("a shutdown lets paced streams finish, and does not wait for a generator that waits for a message", {
+  timeout: 120_000,
+}, async (t) => {
+  const source = `
+    import { eventStream } from "dgate/events";
+    new BroadcastChannel("unrelated").onmessage = () => {};
+    async function* paced() {
+      yield { data: "first" };
+      await scheduler.wait(1000);
+      yield { data: "last" };
+    }
+    async function* waiting() {
+      const channel = new BroadcastChannel("quiet");
+      yield { data: "first" };
+      try { await new Promise((resolve) => (channel.onmessage = resolve)); } finally { channel.close(); }
+    }
+    export const requestHandler = ({ request }) => eventStream(request.url.endsWith("/paced") ? paced() : waiting());`;
+  const config = { proxy: { workers: 1, shutdown_timeout: "5m" } };
+  const gateway = await start(t, serving(source, { limits: { wall: "5m" } }), config);
+  const streams = [await subscribe(t, gateway, "/paced"), await subscribe(t, gateway, "/waiting")];
+  for (const stream of streams) assert.deepEqual(await stream.take(1), ["first"]);
+  await gateway.terminate();
+  for (const [index, rest] of [["last"], []].entries()) {
+    assert.deepEqual([await streams[index].rest(), await streams[index].ended], [rest, true]);
+  }
+});
+
+test("a listener leaves the backpressure of other event streams alone", async (t) => {
+  const source = `
+    new BroadcastChannel("unrelated").onmessage = () => {};
+    const chunk = new TextEncoder().encode("data: " + "x".repeat(500_000) + "\\n\\n");
+    export function requestHandler() {
+      let left = 100;
+      const pull = (controller) => (left-- > 0 ? controller.enqueue(chunk) : controller.close());
+      return new Response(new ReadableStream({ pull }), { headers: { "content-type": "text/event-stream" } });
+    }`;
+  const stream = await subscribe(t, await start(t, serving(source)));
+  assert.deepEqual([(await stream.rest()).length, await stream.ended], [100, true]);
+});
+
+test("each message of a burst has a top-level listener's full limits, even after an endless one", async (t) => {
+  const service = await listen((_, response) => response.end());
+  t.after(service.close);
+  const source = `
+    const clients = new Set();
+    new BroadcastChannel("/room").onmessage = async ({ data }) => {
+      while (data === "endless");
+      for (let turn = 0; turn < 50_000; turn++);
+      await scheduler.wait(1);
+      await fetch("${service.url}");
+      for (const client of clients) client.enqueue(new TextEncoder().encode("data: " + data + "\\n\\n"));
+    };
+    export async function requestHandler({ request }) {
+      if (request.method === "POST") {
+        const channel = new BroadcastChannel("/room");
+        for (const item of await request.json()) channel.postMessage(item);
+        return new Response(null, { status: 204 });
+      }
+      const start = (client) => clients.add(client) && client.enqueue(new TextEncoder().encode(": open\\n\\n"));
+      return new Response(new ReadableStream({ start }), { headers: { "content-type": "text/event-stream" } });
+    }`;
+  const module = { limits: { cpu: "500ms", fetches: 1 }, permissions: { net: ["127.0.0.1"] } };
+  const gateway = await start(t, serving(source, module), { proxy: { workers: 1 } });
+  const stream = await subscribe(t, gateway);
+  const numbers = range(30).map(String);
+  await publish(gateway, ["endless", ...numbers]);
+  assert.deepEqual(new Set(await stream.take(numbers.length)), new Set(numbers));
+});
+
 test("a queue's consumer reaches the clients, and a stateless gateway reports its reach", async (t) => {
   const consumer = `export function queue({ messages }) {
     for (const { body } of messages) new BroadcastChannel("/room").postMessage(body);

@@ -75,8 +75,8 @@ export async function configured(config = {}, env = {}) {
     },
     logged,
     stop,
-    /** Begins a graceful shutdown. */
-    terminate: () => child.kill("SIGTERM"),
+    /** Begins a graceful shutdown, and resolves when the process has ended. */
+    terminate: () => child.kill("SIGTERM") && once(child, "close"),
     async restart(changed = config) {
       await stop();
       config = changed;

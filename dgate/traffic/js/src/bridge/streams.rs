@@ -6,7 +6,7 @@ use super::budget::BufferBudget;
 use super::grpc::record_trailers;
 use super::read_failure::read_failure;
 use crate::engine::call::{Call, FetchedRead, Wait};
-use crate::engine::channel::{Channel, Listeners};
+use crate::engine::channel::{Channel, ChunkCause};
 use crate::engine::exception::thrown;
 use crate::engine::invoke::Invoke;
 use crate::engine::operation::Outcome;
@@ -247,17 +247,17 @@ impl Sink {
         if !vm.resources.has_channels() {
             return Some(chunk);
         }
-        let listeners = if vm.is_delivering() {
-            Listeners::Running
-        } else if vm.has_listeners() {
-            Listeners::Waiting
+        let cause = if vm.is_delivering() {
+            ChunkCause::Listener
+        } else if vm.initiator().is_some_and(|call| call.has_run_listeners()) {
+            ChunkCause::AfterListener
         } else {
-            Listeners::None
+            ChunkCause::Other
         };
         let owner = self.owner.upgrade();
         let memory = || Some(owner.as_ref()?.module.socket_buffer());
         let has_data = !chunk.is_empty();
-        let unsent = self.channel.send_broadcast(chunk, listeners, memory);
+        let unsent = self.channel.send_broadcast(chunk, cause, memory);
         if unsent.is_none()
             && has_data
             && let Some(owner) = owner

@@ -79,8 +79,10 @@ pub(crate) struct Call {
     pub(crate) is_reported_idle: AtomicBool,
     /// Whether the hook has called `waitUntil`.
     pub(crate) has_wait_until: AtomicBool,
-    /// Whether broadcast listeners have run in this engine-owned call, so that it finishes their work.
-    pub(crate) has_run_listeners: AtomicBool,
+    /// Whether a broadcast channel of this call has had a listener.
+    pub(crate) has_listened: AtomicBool,
+    /// How often a broadcast listener has run in this call.
+    broadcasts: AtomicU64,
     /// Shared with the body of a gRPC response, which may outlive the call.
     pub(crate) grpc_trailers: OnceLock<Arc<FallbackTrailers>>,
     /// The streams that are being sent.
@@ -206,7 +208,8 @@ impl Call {
             background: AtomicU32::new(0),
             is_reported_idle: AtomicBool::new(false),
             has_wait_until: AtomicBool::new(false),
-            has_run_listeners: AtomicBool::new(false),
+            has_listened: AtomicBool::new(false),
+            broadcasts: AtomicU64::new(0),
             grpc_trailers: OnceLock::new(),
             streams: Mutex::default(),
             socket_pings: OnceLock::new(),
@@ -446,7 +449,12 @@ impl Call {
     /// The limit is exceeded. The invocation ends as soon as the engine returns.
     pub(crate) fn count_fetch(&self, ctx: &Ctx<'_>) -> Result<()> {
         let limit = self.module.limits.fetches;
-        if self.fetches.fetch_add(1, Relaxed) < limit {
+        // The broadcasts of one entry share a detached call, and each has its own allowance.
+        let allowances = match self.role {
+            Role::Detached => self.broadcasts.load(Relaxed).max(1),
+            Role::Hook | Role::Engine => 1,
+        };
+        if u64::from(self.fetches.fetch_add(1, Relaxed)) / allowances < limit.into() {
             return Ok(());
         }
         self.exceed(Limit::Fetches);
@@ -511,9 +519,23 @@ impl Call {
 
     /// Resets the `cpu` and `fetches` limits, and the limit on nested calls, for a broadcast.
     pub(super) fn record_broadcast(&self) {
+        self.broadcasts.fetch_add(1, Relaxed);
         self.cpu_time_nanos.store(0, Relaxed);
-        self.fetches.store(0, Relaxed);
+        if self.role != Role::Detached {
+            self.fetches.store(0, Relaxed);
+        }
         reset_nested_calls(&self.exchange());
+    }
+
+    /// Whether a broadcast listener has run in this call.
+    pub(crate) fn has_run_listeners(&self) -> bool {
+        self.broadcasts.load(Relaxed) > 0
+    }
+
+    /// Whether this call has listened for broadcasts, or a listener has written to its stream.
+    pub(crate) fn serves_broadcasts(&self) -> bool {
+        let streams = self.streams.lock();
+        self.has_listened.load(Relaxed) || streams.iter().any(|stream| stream.has_backlog())
     }
 
     /// Number of response streams and sockets that still have their client.

@@ -57,13 +57,13 @@ struct Backlog {
     memory: SocketReservation,
 }
 
-/// What the engine's broadcast listeners are doing while a chunk is sent.
+/// What has caused a chunk.
 #[derive(Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Listeners {
-    None,
-    Waiting,
-    /// One of them has caused the chunk.
-    Running,
+pub(crate) enum ChunkCause {
+    Listener,
+    /// An operation of a call in which a broadcast listener has run, and which it may have awaited.
+    AfterListener,
+    Other,
 }
 
 #[derive(Default)]
@@ -72,7 +72,7 @@ struct ChannelState {
     chunk: Option<Bytes>,
     /// Set once the stream carries broadcasts.
     backlog: Option<Box<Backlog>>,
-    /// Whether the gateway has ended the body, so that its source must be cancelled.
+    /// Whether the gateway has ended the body, and its source has not finished its cancellation.
     is_cut: bool,
     /// How the body ended. The first result wins.
     end: Option<Result<(), Error>>,
@@ -125,19 +125,19 @@ impl Channel {
         Poll::Ready(true)
     }
 
-    /// Sends a chunk without waiting if the stream carries broadcasts: if it is an event stream in
-    /// an engine with listeners, or if a listener has written to it. A client that is too far behind
-    /// is disconnected. Returns the chunk of any other stream.
+    /// Sends a chunk without waiting if the stream carries broadcasts, that is, if a listener has
+    /// written to it. A client that is too far behind is disconnected. Returns the chunk of any
+    /// other stream.
     pub(crate) fn send_broadcast(
         &self,
         chunk: Bytes,
-        listeners: Listeners,
+        cause: ChunkCause,
         memory: impl FnOnce() -> Option<SocketReservation>,
     ) -> Option<Bytes> {
         let mut state = self.0.lock();
         let begins = match state.read_by {
-            BodyReceiver::EventSource => listeners != Listeners::None,
-            BodyReceiver::Client => listeners == Listeners::Running,
+            BodyReceiver::EventSource => cause != ChunkCause::Other,
+            BodyReceiver::Client => cause == ChunkCause::Listener,
             BodyReceiver::Service | BodyReceiver::Fetch => false,
         };
         if state.backlog.is_none() && begins {
@@ -159,6 +159,11 @@ impl Channel {
         Some(chunk)
     }
 
+    /// Whether the stream [carries broadcasts](Self::send_broadcast).
+    pub(crate) fn has_backlog(&self) -> bool {
+        self.0.lock().backlog.is_some()
+    }
+
     /// Returns the receiver, if it is a client that is still reading.
     pub(crate) fn open_client(&self) -> Option<BodyReceiver> {
         let state = self.0.lock();
@@ -173,8 +178,7 @@ impl Channel {
         if end.is_err() {
             state.backlog = None;
         }
-        drop(state);
-        self.end(end);
+        state.end(end);
     }
 
     /// Waits for the channel to close. Returns true if the receiver was dropped before the body
@@ -191,13 +195,8 @@ impl Channel {
     /// Ends the body normally or with an error. Earlier chunks still arrive.
     pub(crate) fn end(&self, end: Result<(), Error>) {
         let mut state = self.0.lock();
-        if state.end.is_some() {
-            return;
-        }
-        state.end = Some(end);
-        wake(&mut state.receiver);
-        wake(&mut state.sender);
-        wake(&mut state.watcher);
+        state.is_cut = false;
+        state.end(end);
     }
 
     /// Whether the body waits for a receiver whose pauses have their own timeout.
@@ -209,10 +208,10 @@ impl Channel {
         state.read_by != BodyReceiver::Fetch && state.has_chunks()
     }
 
-    /// Whether the receiver was dropped, and the stream has not finished its cancellation.
+    /// Whether the stream has lost its receiver or was cut, and has not finished its cancellation.
     pub(crate) fn is_cancelling(&self) -> bool {
         let state = self.0.lock();
-        state.receiver_dropped && state.end.is_none() && !state.is_socket
+        (state.is_cut || state.receiver_dropped && state.end.is_none()) && !state.is_socket
     }
 
     /// Whether the body has ended or the receiver was dropped.
@@ -223,6 +222,16 @@ impl Channel {
 }
 
 impl ChannelState {
+    fn end(&mut self, end: Result<(), Error>) {
+        if self.end.is_some() {
+            return;
+        }
+        self.end = Some(end);
+        wake(&mut self.receiver);
+        wake(&mut self.sender);
+        wake(&mut self.watcher);
+    }
+
     fn has_chunks(&self) -> bool {
         let backlog = self.backlog.as_ref();
         self.chunk.is_some() || backlog.is_some_and(|backlog| !backlog.chunks.is_empty())

@@ -118,8 +118,9 @@ impl Invocation {
         let reads_fetched_stream = call.bodies.is_reading_fetched()
             && !call.has_own_engine()
             && self.finished_hook.is_some();
-        let serves_listeners =
-            call.has_run_listeners.load(Relaxed) && self.has_shareable_operations();
+        let serves_listeners = call.role == Role::Detached
+            && call.has_run_listeners()
+            && self.has_shareable_operations();
         (reads_fetched_stream || serves_listeners) && call.exceeded.get().is_none()
     }
 

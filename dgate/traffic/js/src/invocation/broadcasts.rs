@@ -70,23 +70,36 @@ impl Invocation {
     }
 
     /// Ends the streams that wait for broadcasts if the gateway stops, or if none can arrive.
-    pub(super) fn end_streams_without_broadcasts(&self) {
+    /// Returns whether only their cancellation is left, and waits for a broadcast too.
+    pub(super) fn end_streams_without_broadcasts(&self) -> bool {
         let call = &self.call;
         if self.finished_hook.is_none() {
-            return;
+            return false;
         }
-        let is_over = self.engine.resources.has_lost_listeners.load(Relaxed)
+        let has_lost_listeners = self.engine.resources.has_lost_listeners.load(Relaxed);
+        let is_over = has_lost_listeners
             || call.gateway.broadcasts(&call.module).is_stopping()
                 && call.module.sockets.listeners.any();
-        if !is_over || call.serves_socket() || !self.has_only_idle_streams() {
-            return;
+        if !is_over || call.serves_socket() {
+            return false;
+        }
+        if !self.has_only_idle_streams() {
+            let is_cancelling = call.background.load(Relaxed) > 0 && !call.has_wanted_work();
+            return is_cancelling && !self.has_shareable_operations();
+        }
+        // A timer may be a heartbeat, or the source of a stream that ends by itself.
+        let has_timers = self.operations.len() > self.operations.count_without_timers();
+        let may_finish = has_timers && !call.serves_broadcasts();
+        if may_finish && !has_lost_listeners {
+            return false;
         }
         call.cut_client_streams(|receiver| match receiver {
-            BodyReceiver::EventSource => Ok(()),
+            BodyReceiver::EventSource if !may_finish => Ok(()),
             // Any other body would look complete.
             _ => Err(Error::new(ErrorKind::Unavailable)
                 .with_private_detail("the stream can receive no more broadcasts")),
         });
+        false
     }
 
     /// Whether a finished hook streams to its client, and waits for nothing but timers. Each stream

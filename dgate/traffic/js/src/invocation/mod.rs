@@ -308,10 +308,11 @@ impl Invocation {
                 && !self.call.settled.swap(false, Relaxed)
                 && !self.needs_stuck_check()
             {
-                if self.engine.resources.has_channels() {
-                    self.end_streams_without_broadcasts();
+                let has_stalled =
+                    self.engine.resources.has_channels() && self.end_streams_without_broadcasts();
+                if !has_stalled {
+                    ready!(self.poll_wall(cx));
                 }
-                ready!(self.poll_wall(cx));
                 // A WebSocket has its own idle timeout, and so has the peer of a stream.
                 if self.call.serves_socket() || self.waits_for_peer() || self.waits_for_broadcasts()
                 {

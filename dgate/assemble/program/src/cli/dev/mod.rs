@@ -344,6 +344,7 @@ impl Dev {
         if let Some(inspector) = Inspector::current() {
             inspector.disconnect();
         }
+        gateway.control().broadcasts().announce_stop();
         server.shutdown(gateway.settings().shutdown_timeout).await;
         drop(admin);
         Ok(())

@@ -112,3 +112,6 @@ function toEvent(payload: Payload): Event {
 }
 
 tag(BroadcastChannel);
+for (const method of [BroadcastChannel, BroadcastChannel.prototype.postMessage]) {
+  Object.defineProperty(method, "length", { value: 1 });
+}

@@ -13,7 +13,7 @@ use dgate_model::broadcast::{Hub, InboxEvent, Message, Subscription, Topic};
 use rquickjs::{Ctx, Function, JsLifetime, Result, Value};
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
-use std::ops::RangeInclusive;
+use std::ops::Range;
 use std::sync::atomic::Ordering::Relaxed;
 use std::sync::{Arc, OnceLock, Weak};
 
@@ -72,10 +72,14 @@ struct ActiveListener<'js> {
     _token: ListenerToken,
 }
 
-/// Messages of one room, which the channels from `next_channel` on have not received yet.
+/// One or more messages of a room, and how far their delivery has come.
 struct Run {
     messages: Vec<Message>,
-    next_channel: u64,
+    /// The IDs of the channels that are receiving the messages.
+    step: Range<u64>,
+    /// The index of the current message, and the IDs in `step` that have not received it.
+    message: usize,
+    channels: Range<u64>,
 }
 
 #[derive(Default, JsLifetime)]
@@ -184,6 +188,9 @@ impl<'js> Vm<'js> {
             self.channels.waiting_listeners.borrow_mut().push(listener);
             return;
         }
+        if let Some(call) = port.owner.call.upgrade() {
+            call.has_listened.store(true, Relaxed);
+        }
         self.add_listener(listener);
         self.limit_abandoned_channels();
     }
@@ -253,7 +260,7 @@ impl<'js> Vm<'js> {
     }
 
     /// Whether a channel of this engine has a listener.
-    pub(crate) fn has_listeners(&self) -> bool {
+    fn has_listeners(&self) -> bool {
         self.channels.listener_count.get() > 0
     }
 
@@ -266,25 +273,32 @@ impl<'js> Vm<'js> {
     pub(crate) fn deliver_broadcasts(&self, ctx: &Ctx<'js>, decode: Decode) -> bool {
         let channels = &self.channels;
         channels.is_delivering.set(true);
-        let mut deliveries = 0;
-        while deliveries < DELIVERIES_PER_ENTRY
-            && let Some(run) = channels.run.take().or_else(|| self.next_run())
+        let mut steps = 0;
+        while steps < DELIVERIES_PER_ENTRY
+            && self.may_continue_entry()
+            && let Some(mut run) = channels.run.take().or_else(|| self.next_run())
         {
-            deliveries += self.deliver_step(ctx, run, decode).max(1);
+            steps += self.deliver_message(ctx, &mut run, decode).max(1);
+            if !run.channels.is_empty() || self.advance(&mut run) {
+                channels.run.replace(Some(run));
+            }
         }
+        let has_more = steps >= DELIVERIES_PER_ENTRY || !self.may_continue_entry();
         self.run_as(ctx, None, || ());
         channels.is_delivering.set(false);
-        deliveries >= DELIVERIES_PER_ENTRY
+        has_more
     }
 
     fn next_run(&self) -> Option<Run> {
         loop {
             match self.resources.inbox.get()?.take()? {
                 InboxEvent::Messages(messages) => {
-                    let next_channel = 0;
+                    let step = self.step_from(messages.first()?.room, 0);
                     return Some(Run {
                         messages,
-                        next_channel,
+                        message: 0,
+                        channels: step.clone(),
+                        step,
                     });
                 }
                 InboxEvent::Overflow if self.has_listeners() => self.disconnect_clients(),
@@ -294,47 +308,48 @@ impl<'js> Vm<'js> {
         }
     }
 
-    /// Delivers a run to the next [`CHANNELS_PER_STEP`] channels. Returns the number of deliveries.
-    fn deliver_step(&self, ctx: &Ctx<'js>, run: Run, decode: Decode) -> usize {
-        let Some(room) = run.messages.first().map(|message| message.room) else {
-            return 0;
-        };
+    /// Returns the IDs of the next [`CHANNELS_PER_STEP`] channels of a room.
+    fn step_from(&self, room: u64, first: u64) -> Range<u64> {
         let rooms = self.channels.listeners.borrow();
-        let Some(listeners) = rooms.get(&room) else {
-            return 0;
-        };
-        let mut ids = listeners.range(run.next_channel..).map(|(id, _)| *id);
-        let next_step = ids.nth(CHANNELS_PER_STEP);
-        drop(rooms);
-        let last = next_step.map_or(u64::MAX, |id| id - 1);
-        let mut deliveries = 0;
-        for message in &run.messages {
-            deliveries += self.deliver_message(ctx, message, run.next_channel..=last, decode);
-        }
-        let rest = next_step.map(|next_channel| Run {
-            next_channel,
-            ..run
-        });
-        self.channels.run.replace(rest);
-        deliveries
+        let next_step = rooms
+            .get(&room)
+            .and_then(|listeners| listeners.range(first..).nth(CHANNELS_PER_STEP));
+        first..next_step.map_or(u64::MAX, |(id, _)| *id)
     }
 
-    fn deliver_message(
-        &self,
-        ctx: &Ctx<'js>,
-        message: &Message,
-        mut ids: RangeInclusive<u64>,
-        decode: Decode,
-    ) -> usize {
+    /// Moves to the next message, and after the last one to the next step. Returns false at the end.
+    fn advance(&self, run: &mut Run) -> bool {
+        run.message += 1;
+        if run.message == run.messages.len() {
+            if run.step.end == u64::MAX {
+                return false;
+            }
+            run.message = 0;
+            run.step = self.step_from(run.messages[0].room, run.step.end);
+        }
+        run.channels = run.step.clone();
+        true
+    }
+
+    /// Delivers the current message of a run, until the entry must end. Returns the number of
+    /// deliveries.
+    fn deliver_message(&self, ctx: &Ctx<'js>, run: &mut Run, decode: Decode) -> usize {
+        let message = &run.messages[run.message];
+        let ids = &mut run.channels;
         let Ok(payload) = decode(ctx, &message.data) else {
             // The engine is out of memory, which is reported when it returns.
             drop(ctx.catch());
+            self.disconnect_clients();
+            ids.start = ids.end;
             return 0;
         };
         let mut deliveries = 0;
         // Look up each channel anew, because a listener can close channels and add listeners.
-        while let Some((id, listener)) = self.first_listener(message.room, &ids) {
-            ids = id + 1..=*ids.end();
+        while let Some((id, listener)) = self.first_listener(message.room, ids) {
+            if !self.may_continue_entry() {
+                return deliveries;
+            }
+            ids.start = id + 1;
             if !message.is_for(id) {
                 continue;
             }
@@ -349,12 +364,13 @@ impl<'js> Vm<'js> {
             }
             self.run_jobs(ctx);
         }
+        ids.start = ids.end;
         deliveries
     }
 
-    fn first_listener(&self, room: u64, ids: &RangeInclusive<u64>) -> Option<(u64, Listener<'js>)> {
+    fn first_listener(&self, room: u64, ids: &Range<u64>) -> Option<(u64, Listener<'js>)> {
         let rooms = self.channels.listeners.borrow();
-        let (id, active) = rooms.get(&room)?.range(ids.start()..).next()?;
+        let (id, active) = rooms.get(&room)?.range(ids.start..).next()?;
         ids.contains(id).then(|| (*id, active.listener.clone()))
     }
 

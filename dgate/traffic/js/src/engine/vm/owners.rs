@@ -37,6 +37,9 @@ impl From<&Arc<Call>> for Owner {
     }
 }
 
+/// The CPU time after which slow broadcast listeners let the engine's requests run.
+const BROADCAST_TIME_SLICE: Duration = Duration::from_millis(10);
+
 /// Tracks switches between calls during an entry.
 #[derive(Default)]
 pub(super) struct Owners {
@@ -155,12 +158,15 @@ impl<'js> Vm<'js> {
         let call = self.active_call(owner);
         let is_active = call.is_some();
         if let Some(call) = call.or_else(|| self.engine_call(owner.module)) {
-            if call.role == Role::Detached {
-                call.has_run_listeners.store(true, Relaxed);
-            }
             self.switch_call(call, Switch::Broadcast);
         }
         is_active
+    }
+
+    /// Whether an entry may call another broadcast listener. After an interrupt, the listener would
+    /// not get its full limits.
+    pub(super) fn may_continue_entry(&self) -> bool {
+        self.owners.grace.get().is_none() && self.owners.spent_before.get() < BROADCAST_TIME_SLICE
     }
 
     pub(super) fn active_call(&self, owner: &Owner) -> Option<Arc<Call>> {
