@@ -56,6 +56,19 @@ test("instances share the memory, the table and the globals that JavaScript has 
   assert.deepEqual(result, [11, 16, 16, 16, true, true, true, "LinkError"]);
 });
 
+test("tables and globals keep JavaScript values through collections", async () => {
+  const result = await resultOf(`
+    const [first, second] = [{}, {}];
+    const table = new WebAssembly.Table({ element: "externref", initial: 2 }, first);
+    const global = new WebAssembly.Global({ value: "externref", mutable: true }, first);
+    table.grow(1, second);
+    for (let i = 0; i < 5000; i++) table.set(1, [i]);
+    const before = global.value === first;
+    global.value = second;
+    return [table.get(0) === first, table.get(1), table.get(2) === second, before, global.value === second];`);
+  assert.deepEqual(result, [true, [4999], true, true, true]);
+});
+
 test("a table takes the functions of other instances, and no others", async () => {
   const result = await resultOf(`
     const e = kit();

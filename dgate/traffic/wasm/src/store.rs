@@ -333,8 +333,9 @@ pub(crate) fn to_val(cx: impl AsContextMut, value: &Value) -> wasmtime::Result<V
     })
 }
 
-/// Converts a value that wasmtime has just returned.
-pub(crate) fn from_val(mut cx: Context<'_>, val: Val) -> wasmtime::Result<Value> {
+/// Converts a value that wasmtime has just returned, inside a [`RootScope`].
+pub(crate) fn from_val(mut cx: Context<'_>, mut val: Val) -> wasmtime::Result<Value> {
+    val.ensure_rooted(&mut cx)?;
     let value_type = match val {
         Val::FuncRef(_) => Type::Function,
         Val::ExternRef(_) => Type::Extern,
