@@ -75,7 +75,7 @@ impl BundleReason {
             }
         }
         if reason.import.is_none()
-            && let Some(file) = super::wasm::named_files(entry.folder(), entry.source).next()
+            && let Some(file) = super::wasm_names::named_files(entry.folder(), entry.source).next()
         {
             reason.import = Some((file.to_owned(), Position { line: 1, column: 1 }));
         }

@@ -10,7 +10,7 @@
 //! - `missing` stubs unsupported imports.
 //! - `packages` records the versions of the bundled packages.
 //! - `resources` bundles the modules in a configuration.
-//! - `wasm` finds the WebAssembly files.
+//! - `wasm` and `wasm_names` find the WebAssembly files.
 //! - `worker` and `embedded` bundle Cloudflare Worker projects.
 
 mod cache;
@@ -28,6 +28,7 @@ mod platform;
 mod resources;
 mod source_map;
 mod wasm;
+mod wasm_names;
 mod worker;
 
 pub(crate) use embedded::{Content, Embedded};

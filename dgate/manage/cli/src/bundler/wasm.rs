@@ -6,14 +6,13 @@
 
 use super::esbuild::{COPY_PREFIX, Esbuild, EsbuildError};
 use super::graph::{Graph, package};
+use super::wasm_names::{EXTENSION, base_name, named_files, named_paths};
 use dgate_model::input::source_map::COMMENT;
 use dgate_model::resource::{WASM_FILES_IMPORT, WasmFiles};
 use serde_json::json;
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 use std::path::{Path, PathBuf};
-
-const EXTENSION: &str = ".wasm";
 
 /// The bundle's name for `wasm:files`. `missing/fs.js` uses it too.
 const FILES: &str = "__dgate_wasm";
@@ -67,40 +66,6 @@ enum Form {
     },
     Dynamic,
     Require,
-}
-
-fn base_name(path: &str) -> &str {
-    path.rsplit('/').next().unwrap_or(path)
-}
-
-/// Returns the paths that end a string in `code` and that end with `.wasm`, except for a query.
-fn named_paths(code: &str) -> impl Iterator<Item = &str> {
-    const QUOTES: [char; 3] = ['"', '\'', '`'];
-    code.match_indices(EXTENSION).filter_map(|(at, _)| {
-        let end = at + EXTENSION.len();
-        let rest = &code[end..];
-        if !rest.starts_with(QUOTES) && !rest.starts_with('?') {
-            return None;
-        }
-        let start = code[..at].rfind(|c| QUOTES.contains(&c) || matches!(c, '}' | '\n'))?;
-        // After a variable such as `__dirname`, the path starts with a slash.
-        Some(code[start + 1..end].trim_start_matches('/'))
-    })
-}
-
-/// Returns the existing files that a script in `folder` names, relative to that folder.
-pub(super) fn named_files<'a>(folder: &'a Path, code: &'a str) -> impl Iterator<Item = &'a str> {
-    named_paths(code).filter_map(|path| {
-        let mut candidates = [path, base_name(path)].into_iter();
-        candidates.find(|candidate| folder.join(candidate).is_file())
-    })
-}
-
-/// Whether a script names a file beside it, which it may read with `fs`.
-pub(super) fn script_names_file(script: &Path) -> bool {
-    let code = std::fs::read_to_string(script).unwrap_or_default();
-    let folder = script.parent().unwrap_or(script);
-    named_files(folder, &code).next().is_some()
 }
 
 fn find_imports(code: &str) -> Result<Vec<Import>, String> {
@@ -370,16 +335,6 @@ pub(super) fn read_files(paths: &BTreeMap<String, PathBuf>) -> Result<Option<Was
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    #[test]
-    fn finds_paths_at_the_end_of_strings() {
-        let code =
-            "a('x.wasm'); b(`${__dirname}/y.wasm`); c(\"../z.wasm?module\"); d.wasm; 'e.wasm.js'";
-        assert_eq!(
-            named_paths(code).collect::<Vec<_>>(),
-            ["x.wasm", "y.wasm", "../z.wasm"]
-        );
-    }
 
     #[test]
     fn separates_the_default_import_from_the_exports_of_the_instance() {

@@ -4,13 +4,14 @@
 //! the engine pauses, so even `new WebAssembly.Module` blocks no worker. Both use the [`CodeCache`].
 
 use super::clock::Clock;
-use super::code_cache::{self, CodeCache};
+use super::code_cache::{self, Cacheable, CodeCache};
 use super::queue::on_worker;
-use super::raw::fiber;
+use super::raw::{self, fiber};
 use dgate_model::code_store::CodeKey;
 use dgate_model::resource::WasmFiles;
 use dgate_wasm::{Error, Module};
 use parking_lot::Mutex;
+use std::borrow::Cow;
 use std::collections::VecDeque;
 use std::sync::{Arc, mpsc};
 use std::time::Duration;
@@ -65,6 +66,16 @@ impl Requester<'_> {
         let (elapsed, _) = self.clock.running().unwrap_or_default();
         let limit = self.wall_limit.unwrap_or(MAX_WAIT_WHILE_LOADING);
         limit.saturating_sub(elapsed)
+    }
+}
+
+impl Cacheable for Module {
+    fn encode(&self) -> Option<Cow<'_, [u8]>> {
+        self.to_native_code().map(Cow::Owned)
+    }
+
+    fn decode(bytes: Vec<u8>) -> Option<Self> {
+        raw::wasm::module_from_store(&bytes)
     }
 }
 

@@ -30,7 +30,8 @@ impl StubScope {
     /// Whether `file` may import a stub. Any script may read its WebAssembly with `fs`.
     fn allows(self, esbuild: &Esbuild, file: &str, import: &str) -> bool {
         self.includes(file)
-            || is_file_system(import) && super::wasm::script_names_file(&esbuild.root.join(file))
+            || is_file_system(import)
+                && super::wasm_names::script_names_file(&esbuild.root.join(file))
     }
 }
 

@@ -1,9 +1,7 @@
 //! The `unsafe` code between QuickJS and WebAssembly: shared memory, and cached native code.
 
-use crate::engine::code_cache::Cacheable;
 use dgate_wasm::{MemoryView, Module};
 use rquickjs::{ArrayBuffer, ArrayBufferSource, Ctx, Result};
-use std::borrow::Cow;
 
 struct LinearMemory(MemoryView);
 
@@ -24,13 +22,8 @@ pub(crate) fn memory_buffer<'js>(ctx: &Ctx<'js>, view: MemoryView) -> Result<Arr
     ArrayBuffer::from_source(ctx.clone(), LinearMemory(view))
 }
 
-impl Cacheable for Module {
-    fn encode(&self) -> Option<Cow<'_, [u8]>> {
-        self.to_native_code().map(Cow::Owned)
-    }
-
-    fn decode(bytes: Vec<u8>) -> Option<Self> {
-        // SAFETY: a `CodeStore` returns exactly what this build has encoded.
-        unsafe { Self::from_native_code(&bytes) }
-    }
+/// Loads a compiled module. `bytes` must come from the node's `CodeStore`.
+pub(crate) fn module_from_store(bytes: &[u8]) -> Option<Module> {
+    // SAFETY: a `CodeStore` returns exactly what this build has stored.
+    unsafe { Module::from_native_code(bytes) }
 }
