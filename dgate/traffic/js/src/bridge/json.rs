@@ -1,9 +1,9 @@
 //! Converts between JSON and JavaScript values with the native parser and writer, which also
 //! replace the global `JSON.parse` and `JSON.stringify`.
 
-use super::json_writer::to_json;
 use crate::engine::invoke::Invoke;
 use crate::engine::json::{parse, parse_string};
+use crate::engine::json_writer::to_json;
 use crate::engine::raw;
 use crate::engine::raw::light::OwnedJsValue;
 use crate::engine::raw::native::{self, NativeCall, NativeReturn};

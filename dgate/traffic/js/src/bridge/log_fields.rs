@@ -2,9 +2,9 @@
 //! JavaScript side is `builtins/log_fields.ts`.
 
 use super::json::from_json;
-use super::json_writer::to_json;
 use crate::engine::call::Call;
 use crate::engine::invoke::Invoke;
+use crate::engine::json_writer::to_json;
 use crate::engine::text::{Text, replace_lone_escapes};
 use crate::engine::vm::{Vm, vm};
 use dgate_core::internal::exchange::CustomFields;

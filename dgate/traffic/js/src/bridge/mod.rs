@@ -23,7 +23,6 @@ mod idle;
 pub(super) mod incoming;
 mod job_call;
 mod json;
-pub(crate) mod json_writer;
 mod log_fields;
 pub(super) mod message;
 pub(super) mod next;

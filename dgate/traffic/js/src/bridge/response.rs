@@ -8,7 +8,6 @@ use super::framing::remove_framing;
 use super::headers::{
     HeadersCell, MESSAGE_BYTES, READ_BUFFER_BYTES, headers_object, to_header_map, trailers_of,
 };
-use super::json_writer::to_json;
 use super::message::{self, Negotiation, ReceivedResponses, is_bodiless};
 use super::prototype::Prototype;
 use super::read_to_end::ReadAs;
@@ -18,6 +17,7 @@ use super::{dropped_headers, grpc};
 use crate::engine::forwarding::ForwardingProgress;
 use crate::engine::grpc_trailers::{BodyProgress, BodyTrailers};
 use crate::engine::invoke::Invoke;
+use crate::engine::json_writer::to_json;
 use crate::engine::raw;
 use crate::engine::raw::native::{self, NativeCall, NativeReturn};
 use crate::engine::text::{coerced, text};

@@ -6,9 +6,9 @@
 //! modify it. `engine/states.rs` retains these objects.
 
 use super::json::from_json;
-use super::json_writer::{to_json, to_lossless_json};
 use crate::engine::call::Call;
 use crate::engine::code::Hook;
+use crate::engine::json_writer::{to_json, to_lossless_json};
 use crate::engine::module_info::ModuleInfo;
 use crate::engine::states::RetainedState;
 use crate::engine::text::{replace_lone_escapes, text};

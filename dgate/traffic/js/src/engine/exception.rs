@@ -3,6 +3,7 @@
 use super::causes::{self, property, redact_and_truncate, strip_message};
 use super::failure::{Failure, Limit, Thrown};
 use super::gateway_error;
+use super::json_writer::to_json;
 use super::rejection::Rejection;
 use super::text::{Text, text};
 use super::vm::vm;
@@ -63,8 +64,8 @@ pub(crate) fn thrown<'js>(ctx: &Ctx<'js>, caught: CaughtError<'js>) -> Thrown {
     // Show a thrown non-error object as JSON. `is_error` is needed because the `AggregateError`
     // from `Promise.any` also has no message or stack.
     if thrown.message.is_empty() && thrown.stack.is_empty() && !object.is_error() {
-        let json = ctx.json_stringify(value.clone()).ok().flatten();
-        let json = json.and_then(|json| text(&json).ok());
+        let json = to_json(ctx, &value).ok().flatten();
+        let json = json.and_then(|json| String::from_utf8(json).ok());
         thrown.message = json.unwrap_or_else(|| "an object".to_owned());
         let _ = ctx.catch();
     } else if let Ok(vm) = vm(ctx) {

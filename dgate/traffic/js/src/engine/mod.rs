@@ -12,7 +12,8 @@
 //!   `exception`.
 //! - Received bodies: `body_owners`, `gateway_error` and `grpc_trailers`.
 //! - CPU limits and scheduling: `clock`, `watchdog`, `queue`, `pausable`, `offload` and `long_calls`.
-//! - Value conversion: `text`, `header_strings`, `json`, `json_reader`, `keys` and `shapes`.
+//! - Value conversion: `text`, `header_strings`, `json`, `json_reader`, `json_writer`,
+//!   `keys` and `shapes`.
 //! - `code_cache` keeps compiled code.
 //! - `invoke` calls JavaScript functions.
 //! - `regexp` speeds up frequently used regular expressions.
@@ -57,6 +58,7 @@ pub(super) mod inspector;
 pub(super) mod invoke;
 pub(super) mod json;
 pub(super) mod json_reader;
+pub(super) mod json_writer;
 pub(super) mod keys;
 pub(super) mod links;
 pub(super) mod long_calls;

@@ -3,8 +3,8 @@
 
 use super::JsModule;
 use super::arguments::{Arguments, ExtraArgument};
-use crate::bridge::json_writer::to_json;
 use crate::engine::code::Hook;
+use crate::engine::json_writer::to_json;
 use dgate_core::{BoxError, Exchange};
 use serde_json::Value as Json;
 

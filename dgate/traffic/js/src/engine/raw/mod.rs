@@ -249,6 +249,10 @@ pub(crate) struct Memory {
 }
 
 impl Memory {
+    pub(crate) fn limit(&self) -> usize {
+        self.limit
+    }
+
     /// Returns whether the limit was exceeded since the last call.
     pub(crate) fn exceeded(&self) -> bool {
         self.exceeded.load(Relaxed) && self.exceeded.swap(false, Relaxed)

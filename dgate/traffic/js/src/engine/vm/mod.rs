@@ -179,7 +179,7 @@ pub(crate) struct Vm<'js> {
     /// The object keys that were recently written as JSON, each with its quotes and colon.
     pub(crate) serialized_keys: KeyCache<'js>,
     pub(crate) header_strings: HeaderStringCache<'js>,
-    memory: Arc<Memory>,
+    pub(crate) memory: Arc<Memory>,
     /// Source maps for `error.stack`.
     pub(crate) maps: Arc<SourceMaps>,
     /// Each module's hooks, by module index.

@@ -2,25 +2,28 @@
 //! and several strings per object, and copies a string by characters.
 //!
 //! The output is identical to QuickJS's, and each getter and `toJSON` method runs once. QuickJS
-//! writes the rare values: exotic objects such as proxies, and anything nested deeper than
-//! [`MAX_DEPTH`].
+//! writes only exotic objects, such as proxies.
 
-use crate::engine::call::Call;
-use crate::engine::failure::Limit;
-use crate::engine::invoke::Invoke;
-use crate::engine::json::{StepCounter, time_limit_error};
-use crate::engine::keys::KeyCache;
-use crate::engine::raw::light::{AtomRef, Kind, OwnedJsValue};
-use crate::engine::raw::native::{self, NativeCall, NativeReturn};
-use crate::engine::shapes::{KeyList, ShapeCache};
-use crate::engine::text::{coerced, text};
-use crate::engine::vm::vm;
+use super::call::Call;
+use super::failure::Limit;
+use super::invoke::Invoke;
+use super::json::{StepCounter, time_limit_error};
+use super::keys::KeyCache;
+use super::raw::fiber::JAVASCRIPT_BYTES;
+use super::raw::light::{AtomRef, Kind, OwnedJsValue};
+use super::raw::native::{self, NativeCall, NativeReturn};
+use super::shapes::{KeyList, ShapeCache};
+use super::text::{coerced, text};
+use super::vm::vm;
 use rquickjs::atom::PredefinedAtom;
 use rquickjs::{Ctx, Error, Exception, Function, Object, Result, Value};
 use smallvec::SmallVec;
 
-/// Maximum nesting depth before falling back to QuickJS.
-const MAX_DEPTH: usize = 64;
+/// Maximum nesting depth. The search for cycles takes quadratic time in it.
+const MAX_DEPTH: usize = 1000;
+
+/// Maximum nesting depth of a value that counts as surviving a round trip.
+const MAX_LOSSLESS_DEPTH: usize = 64;
 
 /// Maximum output size while a module is loading. Afterwards, the limit is `limits.memory`.
 const MAX_BYTES_WHILE_LOADING: usize = 1024 * 1024;
@@ -42,7 +45,7 @@ pub(crate) fn to_json<'js>(ctx: &Ctx<'js>, value: &Value<'js>) -> Result<Option<
 }
 
 /// Like [`to_json`], but returns `None` unless the value would survive a round trip through JSON.
-pub(super) fn to_lossless_json<'js>(ctx: &Ctx<'js>, value: &Value<'js>) -> Result<Option<Vec<u8>>> {
+pub(crate) fn to_lossless_json<'js>(ctx: &Ctx<'js>, value: &Value<'js>) -> Result<Option<Vec<u8>>> {
     match write(ctx, value, true) {
         Err(Error::FromJs { .. }) => Ok(None),
         result => result,
@@ -132,6 +135,18 @@ impl<'js> Writer<'_, 'js> {
         Ok(())
     }
 
+    #[cold]
+    fn check_deep_value(&self) -> Result<()> {
+        self.check_lossy_allowed()?;
+        // A `toJSON` method may have started this writer on a stack that is already deep.
+        if self.ancestors.len() < MAX_DEPTH && vm(self.ctx)?.stack_used() < JAVASCRIPT_BYTES {
+            return Ok(());
+        }
+        let message =
+            format!("the value is nested too deeply for JSON: the limit is {MAX_DEPTH} levels");
+        Err(Exception::throw_range(self.ctx, &message))
+    }
+
     /// Writes the result of an object's `toJSON`.
     #[inline(never)]
     fn write_to_json_result(
@@ -168,9 +183,12 @@ impl<'js> Writer<'_, 'js> {
     /// Writes an object or array.
     fn members(&mut self, object: &OwnedJsValue<'_, 'js>) -> Result<bool> {
         let is_array = object.is_array();
-        if !(is_array || object.is_ordinary_object()) || self.ancestors.len() >= MAX_DEPTH {
+        if !(is_array || object.is_ordinary_object()) {
             self.check_lossy_allowed()?;
             return self.write_with_quickjs(object);
+        }
+        if self.ancestors.len() >= MAX_LOSSLESS_DEPTH {
+            self.check_deep_value()?;
         }
         if self.requires_lossless && !is_array && !object.has_prototype(self.object_prototype)? {
             return Err(lossy_error());
