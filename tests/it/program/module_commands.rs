@@ -83,7 +83,7 @@ fn types_replaces_declarations_but_not_tsconfig() {
         "an existing tsconfig.json is kept"
     );
     let expected_note =
-        "kept a/b/tsconfig.json: modules need `\"lib\": [\"ES2023\"]` and `\"types\": []` in it";
+        "kept a/b/tsconfig.json: modules need `\"lib\": [\"ES2024\"]` and `\"types\": []` in it";
     assert!(output.stderr.contains(expected_note), "{}", output.stderr);
     assert_eq!(read("a/b/dgate.d.ts"), dgate::js::TYPES);
 }

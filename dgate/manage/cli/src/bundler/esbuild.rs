@@ -267,8 +267,28 @@ impl Esbuild {
         ];
         let arguments = self.options.iter().chain(&self.externals).chain(&outputs);
         let arguments: Vec<_> = arguments.chain(&option).map(String::as_str).collect();
-        self.run(&arguments, self.stdin.as_deref())?;
+        self.run(&arguments, self.stdin.as_deref())
+            .map_err(|errors| self.outdated_error().unwrap_or(errors))?;
         serde_json::from_str(&self.read("meta.json")?).map_err(|error| self.run_error(error))
+    }
+
+    /// Returns an error if the program is too old for `--tsconfig-raw`, and the build uses it.
+    fn outdated_error(&self) -> Option<Vec<EsbuildError>> {
+        let mut options = self.options.iter();
+        options.find(|option| option.starts_with("--tsconfig-raw="))?;
+        let version = self.version()?;
+        let minor: u32 = version
+            .strip_prefix("0.")?
+            .split('.')
+            .next()?
+            .parse()
+            .ok()?;
+        (minor < 18).then(|| {
+            self.run_error(format!(
+                "its version is {}, but 0.18 or later is needed: run `npm install --save-dev esbuild`",
+                version.trim()
+            ))
+        })
     }
 
     /// Returns the bundle of the last build, with an inline source map.

@@ -13,7 +13,7 @@ const TSCONFIG: &str = r#"{
     "strict": true,
     "noEmit": true,
     "target": "ES2022",
-    "lib": ["ES2023"],
+    "lib": ["ES2024"],
     "types": [],
     "module": "esnext",
     "moduleResolution": "bundler",
@@ -65,7 +65,7 @@ pub(super) fn write_tsconfig(folder: &Path) -> Result<(), (PathBuf, std::io::Err
             if text::read(&settings).is_ok_and(|text| text != TSCONFIG) {
                 let tsconfig_path = settings.display();
                 eprintln!(
-                    "kept {tsconfig_path}: modules need `\"lib\": [\"ES2023\"]` and `\"types\": []` in it, \
+                    "kept {tsconfig_path}: modules need `\"lib\": [\"ES2024\"]` and `\"types\": []` in it, \
                      with `isolatedModules`, `experimentalDecorators` and `skipLibCheck` turned on"
                 );
             }
