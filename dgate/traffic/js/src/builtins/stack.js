@@ -1,5 +1,6 @@
 // Formats `error.stack` like V8, with positions mapped to the original source. `Error.prepareStackTrace` is not used,
 // because QuickJS calls it for every exception and loses the stack of interrupted code.
+import { load } from "dgate:idl";
 import native from "dgate:native";
 
 const { defineProperty, getOwnPropertyDescriptor: ownDescriptor, setPrototypeOf } = Reflect;
@@ -29,6 +30,22 @@ function formatStack(error, stack) {
 defineProperty(Error.prototype, "stack", {
   get() { return formatStack(this, get.call(this)); },
   set(value) { replace(this, "stack", value); },
+});
+
+// Completes `CallSite` when a package first asks for one.
+const prepare = ownDescriptor(Error, "prepareStackTrace");
+defineProperty(Error, "prepareStackTrace", {
+  set(value) {
+    defineProperty(Error, "prepareStackTrace", prepare);
+    const { stackTraceLimit } = Error, holder = {};
+    Error.stackTraceLimit = 1;
+    Error.prepareStackTrace = (_, sites) => sites[0];
+    capture(holder);
+    Error.stackTraceLimit = stackTraceLimit;
+    Error.prepareStackTrace = undefined;
+    load("dgate:language/call_site").completeCallSites(holder.stack);
+    Error.prepareStackTrace = value;
+  },
 });
 
 // Attaches the caller's stack trace to the error if the promise is rejected.

@@ -40,6 +40,14 @@ declare module "cloudflare:workers" {
   export abstract class RpcTarget {}
 }
 
+declare module "cloudflare:node" {
+  type Port = number | { port: number };
+  /** Creates a default export that passes each request to a `node:http` server, or to the one that listens on a port. */
+  export function httpServerHandler(server: import("node:http").Server | Port): ExportedHandler;
+  /** Passes a request to the `node:http` server that listens on a port. */
+  export function handleAsNodeRequest(port: Port, request: Request, env?: unknown, ctx?: unknown): Promise<Response>;
+}
+
 declare module "cloudflare:workflows" {
   export class NonRetryableError extends Error {
     constructor(message: string, name?: string);

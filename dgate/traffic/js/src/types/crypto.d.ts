@@ -277,6 +277,22 @@ declare module "node:crypto" {
   export type ScryptOptions = Partial<
     Record<"N" | "cost" | "r" | "blockSize" | "p" | "parallelization" | "maxmem", number>
   >;
+  export interface Argon2Parameters {
+    message: Data;
+    /** The salt, of at least 8 bytes. */
+    nonce: Data;
+    parallelism: number;
+    tagLength: number;
+    /** In KiB. It counts towards `limits.memory`. */
+    memory: number;
+    passes: number;
+    secret?: Data;
+    /** At most 32 bytes. */
+    associatedData?: Data;
+  }
+  export type Argon2Algorithm = "argon2d" | "argon2i" | "argon2id";
+  export function argon2Sync(algorithm: Argon2Algorithm, parameters: Argon2Parameters): Buffer;
+  export function argon2(algorithm: Argon2Algorithm, parameters: Argon2Parameters, callback: Callback<Buffer>): void;
   export function scryptSync(password: Data, salt: Data, length: number, options?: ScryptOptions): Buffer;
   export function scrypt(password: Data, salt: Data, length: number, callback: Callback<Buffer>): void;
   export function scrypt(

@@ -5,7 +5,7 @@
 // and the web globals that exist in a module.
 // Use it without the DOM library and without @types/node, so that the editor reports APIs that modules do not have:
 //
-//   { "compilerOptions": { "strict": true, "noEmit": true, "target": "ES2022", "lib": ["ES2023"], "types": [],
+//   { "compilerOptions": { "strict": true, "noEmit": true, "target": "ES2022", "lib": ["ES2024"], "types": [],
 //                          "module": "esnext", "moduleResolution": "bundler", "skipLibCheck": true } }
 //
 // The ES library itself declares `Intl`. Modules support a subset of it, for `en-US`.
@@ -882,6 +882,10 @@ declare module "dgate/crypto" {
 
   export function createHash(algorithm: HashAlgorithm): Hash;
   export function createHmac(algorithm: HashAlgorithm, key: string | BufferSource): Hash;
+  /** Hashes a password of at most 72 bytes with a random salt. @param cost from 4 to 15; the default is 10 */
+  export function bcryptHash(password: string, cost?: number): string;
+  /** Whether a password matches a bcrypt hash. Throws a TypeError if `hash` is none. */
+  export function bcryptVerify(password: string, hash: string): boolean;
   /** Random bytes for keys and nonces. @param size at most 65536 */
   export function randomBytes(size: number): UnsharedBytes;
   /** Returns a random integer from `min` (default 0) up to, but not including, `max`. */

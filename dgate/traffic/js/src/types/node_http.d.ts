@@ -1,4 +1,4 @@
-// The client side of `node:http` and `node:https`
+// `node:http` and `node:https`
 
 declare module "node:http" {
   import type { Readable, Writable } from "node:stream";
@@ -48,6 +48,31 @@ declare module "node:http" {
     setTimeout(milliseconds: number, listener?: () => void): this;
   }
 
+  export interface ServerRequest extends Readable {
+    method: string;
+    url: string;
+    headers: Record<string, string | string[] | undefined>;
+    socket: { remoteAddress: string | undefined; encrypted: boolean };
+  }
+
+  export interface ServerResponse extends Writable {
+    statusCode: number;
+    readonly headersSent: boolean;
+    setHeader(name: string, value: HeaderValue): this;
+    getHeader(name: string): HeaderValue | undefined;
+    removeHeader(name: string): void;
+    writeHead(status: number, headers?: Record<string, HeaderValue>): this;
+    flushHeaders(): void;
+  }
+
+  /** A server opens no socket. Pass it, or its port, to `httpServerHandler` of `cloudflare:node`. */
+  export interface Server {
+    listen(port?: number, listener?: () => void): this;
+    close(): this;
+  }
+
+  export function createServer(listener?: (request: ServerRequest, response: ServerResponse) => unknown): Server;
+
   type Listener = (response: IncomingMessage) => void;
 
   export function request(target: string | URL | RequestOptions, listener?: Listener): ClientRequest;
@@ -60,7 +85,7 @@ declare module "node:http" {
 }
 
 declare module "node:https" {
-  export { Agent, get, globalAgent, type RequestOptions, request } from "node:http";
+  export { Agent, createServer, get, globalAgent, type RequestOptions, request } from "node:http";
 }
 
 declare module "http" {

@@ -377,6 +377,7 @@ declare var ReadableStream: {
   prototype: ReadableStream;
   new (source: UnderlyingByteSource, strategy?: { highWaterMark?: number }): ReadableStream<Uint8Array>;
   new <R = any>(source?: UnderlyingSource<R>, strategy?: QueuingStrategy<R>): ReadableStream<R>;
+  from<R>(chunks: AsyncIterable<R> | Iterable<R>): ReadableStream<R>;
 };
 
 interface WritableStreamDefaultController {

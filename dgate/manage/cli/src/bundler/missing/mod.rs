@@ -231,6 +231,9 @@ fn is_file_system(import: &str) -> bool {
 fn module_stub(name: &str, reason: &Value) -> String {
     let working_members = match name {
         "fs" | "fs/promises" => include_str!("fs.js").to_owned(),
+        "cluster" => include_str!("cluster.js").to_owned(),
+        "inspector" | "inspector/promises" => include_str!("inspector.js").to_owned(),
+        "v8" => include_str!("v8.js").to_owned(),
         "worker_threads" => include_str!("worker_threads.js").to_owned(),
         _ => String::new(),
     };

@@ -9,8 +9,8 @@
 //! Operations are synchronous from the engine's point of view, and most take microseconds.
 //! Operations that `cost.rs` expects to be slow are moved off the worker thread. They cannot be
 //! interrupted, so their size is limited: imported RSA keys to 8192 bits, generated RSA keys to
-//! 4096 bits, PBKDF2 and HKDF in `secret.rs`, and scrypt in `scrypt.ts`. No operation starts once
-//! the invocation has exceeded its CPU limit.
+//! 4096 bits, PBKDF2 and HKDF in `secret.rs`, scrypt in `scrypt.ts`, and password hashes in
+//! `password.rs`. No operation starts once the invocation has exceeded its CPU limit.
 
 mod aes;
 mod algorithm;
@@ -24,6 +24,7 @@ mod hasher;
 mod jwk;
 mod key;
 mod modes;
+mod password;
 mod rsa;
 mod scrypt;
 mod secret;
@@ -56,9 +57,10 @@ use std::time::Duration;
 #[rustfmt::skip]
 pub(super) const MODULES: &[Builtin] = &[
     module!("dgate:webcrypto", "crypto/crypto.js").optional().natives(&[install_basic, install_subtle]).hints(&["crypto", "CryptoKey", "subtle"]),
-    module!("dgate/crypto", "crypto/dgate_crypto.js").optional().natives(&[install_basic]).public(),
+    module!("dgate/crypto", "crypto/dgate_crypto.js").optional().natives(&[install_basic, install_bcrypt]).public(),
     part!("crypto/node").node("crypto"),
     part!("crypto/native").natives(&[install_basic, install_subtle, install_node]),
+    part!("crypto/argon2"),
     part!("crypto/cipher"),
     part!("crypto/hash"),
     part!("crypto/keys"),
@@ -114,6 +116,14 @@ fn install_basic<'js>(ctx: &Ctx<'js>, native: &Object<'js>) -> Result<()> {
     Ok(())
 }
 
+fn install_bcrypt<'js>(ctx: &Ctx<'js>, native: &Object<'js>) -> Result<()> {
+    set! { ctx, native;
+        "bcryptHash": password::bcrypt_hash,
+        "bcryptVerify": password::bcrypt_verify,
+    }
+    Ok(())
+}
+
 /// Installs the operations of `crypto.subtle`.
 fn install_subtle<'js>(ctx: &Ctx<'js>, native: &Object<'js>) -> Result<()> {
     set! { ctx, native;
@@ -136,6 +146,7 @@ fn install_subtle<'js>(ctx: &Ctx<'js>, native: &Object<'js>) -> Result<()> {
 /// Installs the functions that are specific to `node:crypto`.
 fn install_node<'js>(ctx: &Ctx<'js>, native: &Object<'js>) -> Result<()> {
     set! { ctx, native;
+        "argon2": password::argon2,
         "scrypt": scrypt,
         "startHash": Hasher::for_node,
         "startCipher": cipher::start,

@@ -32,6 +32,7 @@ export const native = natives<{
   decrypt(key: KeyMaterial, text: Uint8Array, iv: Uint8Array, label: Uint8Array, bits: number): ArrayBuffer;
   hkdf(key: KeyMaterial, hash: number, salt: Uint8Array, info: Uint8Array, length: number): ArrayBuffer;
   pbkdf2(key: KeyMaterial, hash: number, salt: Uint8Array, iterations: number, length: number): ArrayBuffer;
+  argon2(algorithm: string, parameters: object): ArrayBuffer;
   scrypt(password: Uint8Array, salt: Uint8Array, N: number, r: number, p: number, length: number): ArrayBuffer;
   startCipher(key: KeyMaterial, encrypt: boolean, iv: Uint8Array): CipherHandle;
   authenticate(cipher: CipherHandle, data: Uint8Array): void;

@@ -1,4 +1,5 @@
 // The `node:crypto` module. Implements random values and re-exports the other files in this folder.
+import { argon2, argon2Sync } from "dgate:crypto/argon2";
 import * as ciphers from "dgate:crypto/cipher";
 import * as hashes from "dgate:crypto/hash";
 import {
@@ -23,6 +24,8 @@ export const { Hash, Hmac, createHash, createHmac, getHashes, hash, hkdf, hkdfSy
 export const { Sign, Verify, constants, createSign, createVerify, privateDecrypt, publicEncrypt, sign, verify } =
   signatures;
 export {
+  argon2,
+  argon2Sync,
   createPrivateKey,
   createPublicKey,
   createSecretKey,
@@ -86,6 +89,8 @@ export default {
   ...ciphers,
   ...hashes,
   ...signatures,
+  argon2,
+  argon2Sync,
   createPrivateKey,
   createPublicKey,
   createSecretKey,

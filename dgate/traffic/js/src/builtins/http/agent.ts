@@ -18,7 +18,7 @@ export function agentClass(protocol: string, defaultPort: number, parent: Any): 
 
 export const HttpAgent = agentClass("http:", 80, EventEmitter);
 
-/** A placeholder for a request's connection. Emits `timeout` when the request is idle. */
+/** A placeholder for the connection of a request, sent or received. Emits `timeout` when the request is idle. */
 export class RequestSocket extends (EventEmitter as unknown as new () => Emitter) {
   readonly connecting = false;
   destroyed = false;
@@ -27,6 +27,9 @@ export class RequestSocket extends (EventEmitter as unknown as new () => Emitter
 
   constructor(readonly destroy: (error?: unknown) => void) {
     super();
+  }
+  get readable(): boolean {
+    return !this.destroyed;
   }
   get writable(): boolean {
     return !this.destroyed;

@@ -1,21 +1,33 @@
-// The `node:http` module. Only the client API is implemented; the server exports throw when called.
+// The `node:http` module.
 import { HttpAgent as Agent } from "dgate:http/agent";
-import { unavailable, validateHeaderName, validateHeaderValue } from "dgate:http/options";
+import { validateHeaderName, validateHeaderValue } from "dgate:http/options";
+import { OutgoingMessage } from "dgate:http/outgoing";
 import { ClientRequest, requestWith } from "dgate:http/request";
 import { IncomingMessage, STATUS_CODES } from "dgate:http/response";
+import { createServer, Server } from "dgate:http/server";
+import { ServerResponse } from "dgate:http/server_response";
 
-export { Agent, ClientRequest, IncomingMessage, STATUS_CODES, validateHeaderName, validateHeaderValue };
+export {
+  Agent,
+  ClientRequest,
+  createServer,
+  IncomingMessage,
+  OutgoingMessage,
+  Server,
+  ServerResponse,
+  STATUS_CODES,
+  validateHeaderName,
+  validateHeaderValue,
+};
 
-export const METHODS = ["CONNECT", "DELETE", "GET", "HEAD", "OPTIONS", "PATCH", "POST", "PUT", "TRACE"];
+export const METHODS =
+  `ACL BIND CHECKOUT CONNECT COPY DELETE GET HEAD LINK LOCK M-SEARCH MERGE MKACTIVITY MKCALENDAR MKCOL MOVE
+  NOTIFY OPTIONS PATCH POST PROPFIND PROPPATCH PURGE PUT QUERY REBIND REPORT SEARCH SOURCE SUBSCRIBE TRACE UNBIND UNLINK
+  UNLOCK UNSUBSCRIBE`.split(/\s+/);
 export const maxHeaderSize = 16384;
 export const globalAgent = new Agent({ keepAlive: true });
 export const request = (...args: unknown[]): ClientRequest => requestWith("http:", http.globalAgent, args);
 export const get = (...args: unknown[]): ClientRequest => request(...args).end();
-
-export const createServer = unavailable("http.createServer");
-export const OutgoingMessage = unavailable("http.OutgoingMessage");
-export const Server = unavailable("http.Server");
-export const ServerResponse = unavailable("http.ServerResponse");
 
 // biome-ignore format: a list
 const http = {

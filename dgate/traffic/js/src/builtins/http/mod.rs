@@ -1,10 +1,12 @@
-//! The client side of `node:http` and `node:https`. It shares the permissions, limits and mocks of
-//! `fetch`, but does not normalize requests, because callers may have signed them.
+//! `node:http` and `node:https`. The client shares the permissions, limits and mocks of `fetch`, but
+//! does not normalize requests, because callers may have signed them. A server gets its requests
+//! from `cloudflare:node`.
 
 use super::builtin::Builtin;
 use super::fetch::begin_verbatim;
 use crate::bridge::headers;
 use crate::bridge::request::Request;
+use crate::engine::vm::vm;
 use http::{StatusCode, Uri};
 use rquickjs::function::Func;
 use rquickjs::{Ctx, Exception, Object, Promise, Result, Value};
@@ -15,8 +17,12 @@ pub(super) const MODULES: &[Builtin] = &[
     part!("http/http").node("http"),
     part!("http/https").node("https"),
     part!("http/options"),
+    part!("http/outgoing"),
+    part!("http/over_socket"),
     part!("http/request").natives(&[install_request]),
     part!("http/response").natives(&[install_response]),
+    part!("http/server").natives(&[install_server]),
+    part!("http/server_response"),
 ];
 
 fn install_request<'js>(_: &Ctx<'js>, native: &Object<'js>) -> Result<()> {
@@ -43,6 +49,20 @@ fn send<'js>(
             "node:http cannot send this `path` as written: percent-encode its special characters, and keep it below 64 KiB",
         )),
     }
+}
+
+fn install_server<'js>(_: &Ctx<'js>, native: &Object<'js>) -> Result<()> {
+    native.set("clientAddress", Func::from(client_address))
+}
+
+/// The IP address of the running request's client, which no header can forge.
+fn client_address(ctx: Ctx<'_>) -> Result<Option<String>> {
+    let Some(call) = vm(&ctx)?.current.borrow().clone() else {
+        return Ok(None);
+    };
+    // A cache must not share a response that may depend on the address.
+    call.set_depends_on_client();
+    Ok(call.exchange().client_ip().map(|ip| ip.to_string()))
 }
 
 fn install_response<'js>(ctx: &Ctx<'js>, native: &Object<'js>) -> Result<()> {

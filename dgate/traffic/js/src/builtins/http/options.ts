@@ -5,7 +5,7 @@ import { urlToHttpOptions } from "dgate:node/url";
 import { unsupported } from "dgate:tcp/errors";
 
 /** Options that customize how the connection is established. */
-const CONNECTION_OPTIONS = ["createConnection", "localAddress", "localPort", "lookup", "socketPath"];
+const CONNECTION_OPTIONS = ["localAddress", "localPort", "lookup", "socketPath"];
 /** TLS options for certificate verification and client authentication. */
 const TRUST_OPTIONS = ["ca", "cert", "checkServerIdentity", "crl", "key", "pfx", "pskCallback", "secureContext"];
 /** SDKs set these to exclude weak algorithms, which the gateway never offers. */
@@ -34,9 +34,11 @@ export function originOf(options: Options): URL {
   return new URL(`${options.protocol}//${bracketed}${port ? `:${Number(port)}` : ""}`);
 }
 
-export function checkOptions(options: Options, origin: URL): void {
+export function checkOptions(options: Options, origin: URL, usesSocket: boolean): void {
   const { agent } = options;
   if (agent?.addRequest || agent?.connect) throw unsupported("node:http does not support proxy agents");
+  // The socket checks its own options.
+  if (usesSocket) return;
   if (agent?.createConnection)
     warnOnce(
       "node:http: `createConnection` of an agent is not called, so its address and certificate checks do not run",
@@ -72,11 +74,4 @@ export function validateHeaderValue(name: string, value: unknown): void {
     throw nodeError(TypeError, "ERR_HTTP_INVALID_HEADER_VALUE", `Invalid value "undefined" for header "${name}"`);
   if (/[^\t\x20-\x7e\x80-\xff]/.test(String(value)))
     throw nodeError(TypeError, "ERR_INVALID_CHAR", `Invalid character in header content ["${name}"]`);
-}
-
-/** Returns a stub that packages can import and extend, but that throws when called. */
-export function unavailable(name: string): () => never {
-  return function lacking() {
-    throw unsupported(`${name} cannot be used: DGate has only the client side of this Node module`);
-  };
 }

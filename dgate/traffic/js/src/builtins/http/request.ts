@@ -1,17 +1,16 @@
 // `http.ClientRequest`, a writable stream on top of the gateway's HTTP client. A request that cannot be sent exactly as
 // specified fails instead of being normalized.
 import { RequestSocket } from "dgate:http/agent";
-import { checkOptions, originOf, readArguments, validateHeaderName, validateHeaderValue } from "dgate:http/options";
-import { FetchedMessage } from "dgate:http/response";
-import { natives } from "dgate:idl";
+import { checkOptions, originOf, readArguments } from "dgate:http/options";
+import { OutgoingMessage } from "dgate:http/outgoing";
+import type { ReceivedResponse } from "dgate:http/over_socket";
+import { type IncomingMessage, receivedMessage } from "dgate:http/response";
+import { load, natives } from "dgate:idl";
 import { Buffer } from "dgate:node/buffer";
 import { abortError, nodeError } from "dgate:node/errors";
-import { type Any, type Callback, nextTick } from "dgate:node/stream/state";
-import { Writable } from "dgate:node/stream/writable";
+import { type Any, type Callback, nextTick, type Options } from "dgate:node/stream/state";
 import { unsupported } from "dgate:tcp/errors";
 import { FixedLengthStream, IdentityTransformStream } from "dgate:web/identity";
-
-type HeaderValue = string | number | string[];
 
 const { send } = natives<{
   send(method: string, target: string, url: string, init: RequestInit): Promise<Response>;
@@ -36,17 +35,18 @@ export function requestWith(protocol: string, agent: unknown, args: unknown[]): 
   return new ClientRequest({ ...options, protocol, agent: options.agent ?? agent }, listener);
 }
 
-export class ClientRequest extends Writable {
+export class ClientRequest extends OutgoingMessage {
   readonly socket = new RequestSocket((error) => this.destroy(error));
   readonly method: string;
   readonly protocol: string;
   readonly host: string;
   path: string;
   aborted = false;
-  headersSent = false;
-  res?: FetchedMessage;
+  res?: IncomingMessage;
   readonly #origin: URL;
-  readonly #headers = new Map<string, HeaderValue>();
+  readonly #options: Options;
+  /** The socket of a request that does not use the gateway's client, until an upgrade takes it over. */
+  #connection?: Any;
   readonly #abort = new AbortController();
   #body?: WritableStreamDefaultWriter<Uint8Array>;
   /** Whether the entire body was passed to `end`, so that it does not need to be streamed. */
@@ -61,7 +61,9 @@ export class ClientRequest extends Writable {
     const [options, listener] = readArguments(args);
     options.protocol ??= "http:";
     this.#origin = originOf(options);
-    checkOptions(options, this.#origin);
+    this.#options = options;
+    this._addHeaders(options.headers);
+    checkOptions(options, this.#origin, this.#usesSocket);
     this.method = (options.method || "GET").toUpperCase();
     this.protocol = options.protocol;
     this.host = this.#origin.hostname;
@@ -70,12 +72,6 @@ export class ClientRequest extends Writable {
       throw nodeError(TypeError, "ERR_UNESCAPED_CHARACTERS", "Request path contains unescaped characters");
     this.#singleLineHeaders = ["cookie", ...(options.uniqueHeaders ?? [])].map((name) => name.toLowerCase());
     this.#joinsDuplicates = !!options.joinDuplicateHeaders;
-    const headers = Array.isArray(options.headers) ? options.headers : Object.entries(options.headers ?? {});
-    const flat = headers.flat();
-    for (let at = 0; at < flat.length; at += 2) {
-      if (headers === options.headers) this.appendHeader(flat[at], flat[at + 1]);
-      else this.setHeader(flat[at], flat[at + 1]);
-    }
     if (options.auth && !this.hasHeader("authorization"))
       this.setHeader("authorization", `Basic ${Buffer.from(options.auth).toString("base64")}`);
     if (listener) this.once("response", listener);
@@ -92,31 +88,10 @@ export class ClientRequest extends Writable {
     });
   }
 
-  setHeader(name: string, value: HeaderValue): this {
-    if (this.headersSent) throw nodeError(Error, "ERR_HTTP_HEADERS_SENT", "Cannot set headers after they are sent");
-    validateHeaderName(name);
-    validateHeaderValue(name, value);
-    this.#headers.set(name.toLowerCase(), value);
-    return this;
+  get #usesSocket(): boolean {
+    return typeof this.#options.createConnection === "function" || this.hasHeader("upgrade");
   }
-  appendHeader(name: string, value: HeaderValue): this {
-    return this.setHeader(name, [this.getHeader(name) ?? [], value].flat().map(String));
-  }
-  getHeader(name: string): HeaderValue | undefined {
-    return this.#headers.get(name.toLowerCase());
-  }
-  getHeaders(): Record<string, HeaderValue> {
-    return Object.fromEntries(this.#headers);
-  }
-  getHeaderNames(): string[] {
-    return [...this.#headers.keys()];
-  }
-  hasHeader(name: string): boolean {
-    return this.#headers.has(name.toLowerCase());
-  }
-  removeHeader(name: string): void {
-    this.#headers.delete(name.toLowerCase());
-  }
+
   flushHeaders(): void {
     if (this.headersSent) return;
     const declaresBody = this.hasHeader("content-length") || this.hasHeader("transfer-encoding");
@@ -161,6 +136,7 @@ export class ClientRequest extends Writable {
   _destroy(error: unknown, done: Callback): void {
     this.socket._close();
     this.#abort.abort();
+    this.#connection?.destroy();
     this.#body?.abort().catch(() => {});
     if (!this.res) return void done(error ?? nodeError(Error, "ECONNRESET", "socket hang up"));
     if (!this.res.complete) this.res.destroy(nodeError(Error, "ECONNRESET", "aborted"));
@@ -219,12 +195,12 @@ export class ClientRequest extends Writable {
     );
   }
 
-  async #fetch(body: Any): Promise<Response> {
+  async #fetch(body: Any): Promise<ReceivedResponse> {
     if (!this.path.startsWith("/")) throw unsupported("node:http does not support proxies: `path` must start with /");
     if (this.method === "CONNECT") throw unsupported("node:http does not support CONNECT: use node:net");
-    if (this.hasHeader("upgrade")) throw unsupported("node:http does not support upgrades: use the global WebSocket");
     if (String(this.getHeader("transfer-encoding") ?? "chunked").toLowerCase() !== "chunked")
       throw unsupported("node:http supports only `Transfer-Encoding: chunked`: use Content-Encoding");
+    if (this.#usesSocket) return await this.#sendOverSocket(body);
     return send(this.method, this.path, this.#origin.origin + this.path, {
       // `send` replaces this method. `Request` would reject a GET with a body.
       method: "POST",
@@ -235,9 +211,31 @@ export class ClientRequest extends Writable {
     });
   }
 
+  async #sendOverSocket(body: Any): Promise<ReceivedResponse> {
+    const headers = this.#headerLines();
+    if (!headers.has("host")) headers.set("host", this.#origin.host);
+    this.#connection = await this.#connect();
+    if (this.destroyed) this.#connection.destroy();
+    const { sendOverSocket } = load<typeof import("dgate:http/over_socket")>("dgate:http/over_socket");
+    return await sendOverSocket(this.#connection, { method: this.method, path: this.path, headers, body });
+  }
+
+  #connect(): Promise<Any> {
+    const isSecure = this.protocol === "https:";
+    const { agent, createConnection, timeout, ...options } = this.#options;
+    const host = this.host.replace(/^\[|\]$/g, "");
+    const port = Number(this.#origin.port) || (isSecure ? 443 : 80);
+    const connect = createConnection ?? load<Any>(isSecure ? "dgate:tcp/tls" : "dgate:tcp/net").connect;
+    return new Promise((resolve, reject) => {
+      // A function may return the socket, or pass it to the callback. `net.connect` calls that without one.
+      const created = (error: unknown, socket: unknown) => (error ? reject(error) : socket && resolve(socket));
+      created(null, connect({ ...agent?.options, ...options, host, port, path: options.socketPath }, created));
+    });
+  }
+
   #headerLines(): Headers {
     const headers = new Headers();
-    for (const [name, value] of this.#headers) {
+    for (const [name, value] of this._headerValues) {
       const values = [value].flat();
       const lines = this.#singleLineHeaders.includes(name) ? [values.join("; ")] : values;
       for (const line of lines) headers.append(name, String(line));
@@ -251,10 +249,19 @@ export class ClientRequest extends Writable {
     return headers;
   }
 
-  #onResponse(response: Response): void {
+  #onResponse(response: ReceivedResponse): void {
     if (this.destroyed) return;
     this.socket._restartTimer();
-    this.res = Object.assign(new FetchedMessage(this.socket, response, this.#joinsDuplicates), { req: this });
+    this.res = Object.assign(receivedMessage(this.socket, response, this.#joinsDuplicates), { req: this });
+    if (response.upgradeHead) {
+      this.res.complete = true;
+      const connection = this.#connection;
+      // Without a listener, the socket closes with the request.
+      if (this.listenerCount("upgrade") > 0) this.#connection = undefined;
+      this.emit("upgrade", this.res, connection, response.upgradeHead);
+      this.destroy();
+      return;
+    }
     this.res.once("close", () => this.destroy());
     if (!this.emit("response", this.res)) this.res.resume();
   }

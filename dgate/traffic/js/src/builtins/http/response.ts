@@ -1,5 +1,6 @@
-// `http.IncomingMessage`, and a subclass that exposes a `fetch` response as a Node stream.
+// `http.IncomingMessage`, which exposes a response or a request as a Node stream.
 import type { RequestSocket } from "dgate:http/agent";
+import type { ReceivedResponse } from "dgate:http/over_socket";
 import { natives } from "dgate:idl";
 import { nodeError } from "dgate:node/errors";
 import { Readable } from "dgate:node/stream/readable";
@@ -63,43 +64,53 @@ export class IncomingMessage extends Readable {
   }
 }
 
-export class FetchedMessage extends IncomingMessage {
-  readonly headersDistinct: Record<string, string[]> = Object.create(null);
-  readonly #reader?: ReadableStreamDefaultReader<Uint8Array>;
-
-  constructor(socket: RequestSocket, response: Response, joinsDuplicates: boolean) {
-    super(socket);
-    this.#reader = response.body?.getReader();
-    const statusMessage = response.statusText || STATUS_CODES[response.status] || "";
-    Object.assign(this, { statusCode: response.status, statusMessage });
-    Object.assign(this, { httpVersion: "1.1", httpVersionMajor: 1, httpVersionMinor: 1 });
-    for (const name of new Set(response.headers.keys())) {
-      const lines = native.values(response.headers, name);
-      for (const line of lines) this.rawHeaders.push(name, line);
-      this.headersDistinct[name] = lines;
-      this.headers[name] = combine(name, lines, joinsDuplicates);
-    }
+/** Sets the header fields of a message. */
+export function copyHeaders(message: IncomingMessage, headers: Headers, joinsDuplicates: boolean): void {
+  const headersDistinct: Record<string, string[]> = Object.create(null);
+  Object.assign(message, { headersDistinct, httpVersion: "1.1", httpVersionMajor: 1, httpVersionMinor: 1 });
+  for (const name of new Set(headers.keys())) {
+    const lines = native.values(headers, name);
+    for (const line of lines) message.rawHeaders.push(name, line);
+    headersDistinct[name] = lines;
+    message.headers[name] = combine(name, lines, joinsDuplicates);
   }
+}
 
-  _read(): void {
-    Promise.resolve(this.#reader?.read()).then(
+/** Makes a message read `body`. The methods are own properties, because Express replaces the prototype. */
+export function readBody(message: IncomingMessage, body: ReadableStream<Uint8Array> | null): void {
+  let reader: ReadableStreamDefaultReader<Uint8Array> | undefined;
+  message._read = () => {
+    reader ??= body?.getReader();
+    Promise.resolve(reader?.read()).then(
       (result) => {
-        if (this.destroyed) return;
-        this.socket?._restartTimer();
-        this.complete = !result?.value;
-        this.push(result?.value ?? null);
+        if (message.destroyed) return;
+        message.socket?._restartTimer();
+        message.complete = !result?.value;
+        message.push(result?.value ?? null);
       },
-      (cause) => this.destroy(Object.assign(nodeError(Error, "ECONNRESET", "aborted"), { cause })),
+      (cause) => message.destroy(Object.assign(nodeError(Error, "ECONNRESET", "aborted"), { cause })),
     );
-  }
-
-  _destroy(error: unknown, done: Callback): void {
-    if (!this.complete) {
-      this.aborted = true;
-      this.#reader?.cancel().catch(() => {});
-      this.emit("aborted");
+  };
+  message._destroy = (error: unknown, done: Callback) => {
+    if (!message.complete) {
+      (reader ?? body)?.cancel().catch(() => {});
+      message.aborted = true;
+      message.emit("aborted");
     }
-    // As in Node, a response without an error listener ends silently.
-    done(this.listenerCount("error") > 0 ? error : null);
-  }
+    // As in Node, a message without an error listener ends silently.
+    done(message.listenerCount("error") > 0 ? error : null);
+  };
+}
+
+/** Creates the message for a client's response. */
+export function receivedMessage(
+  socket: RequestSocket,
+  { status, statusText, headers, body }: ReceivedResponse,
+  joinsDuplicates: boolean,
+): IncomingMessage {
+  const message = new IncomingMessage(socket);
+  Object.assign(message, { statusCode: status, statusMessage: statusText || STATUS_CODES[status] || "" });
+  copyHeaders(message, headers, joinsDuplicates);
+  readBody(message, body);
+  return message;
 }

@@ -12,6 +12,7 @@ use rquickjs::{Ctx, Object, Result};
 
 #[rustfmt::skip]
 pub(super) const MODULES: &[Builtin] = &[
+    part!("language/call_site").hints(&["prepareStackTrace"]),
     part!("language/collation").natives(&[collation::install]).hints(&["localeCompare"]),
     part!("language/functions").natives(&[install]),
     part!("language/last_match").natives(&[install_for_last_match]),

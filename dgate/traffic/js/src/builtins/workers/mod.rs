@@ -19,6 +19,7 @@ const EVENTS: &str = "dgate:workers/events";
 #[rustfmt::skip]
 pub(super) const MODULES: &[Builtin] = &[
     module!("cloudflare:email", "workers/email.ts").optional().public(),
+    module!("cloudflare:node", "workers/node.ts").optional().public(),
     module!("cloudflare:sockets", "workers/sockets.ts").optional().public().hints(&["cloudflare:sockets"]),
     module!("cloudflare:workers", "workers/cloudflare.ts").optional().public(),
     module!("cloudflare:workflows", "workers/workflows.ts").optional().public(),
@@ -30,6 +31,7 @@ pub(super) const MODULES: &[Builtin] = &[
         .globals(&["addEventListener", "removeEventListener", "dispatchEvent", "ErrorEvent", "PromiseRejectionEvent"]),
     part!("workers/kv").hints(&["env"]),
     part!("workers/process").globals(&["process"]).node("process"),
+    part!("workers/process_info").natives(&[install_for_process]),
 ];
 
 fn install<'js>(_: &Ctx<'js>, native: &Object<'js>) -> Result<()> {
@@ -38,6 +40,18 @@ fn install<'js>(_: &Ctx<'js>, native: &Object<'js>) -> Result<()> {
     native.set("waitUntil", Func::from(wait_until))?;
     native.set("owner", Func::from(current_module_index))?;
     native.set("loads", Func::from(begin_loading))
+}
+
+fn install_for_process<'js>(_: &Ctx<'js>, native: &Object<'js>) -> Result<()> {
+    native.set("memory", Func::from(engine_memory))
+}
+
+fn engine_memory(ctx: Ctx<'_>) -> Result<Object<'_>> {
+    let vm = vm(&ctx)?;
+    let memory = Object::new(ctx.clone())?;
+    memory.set("used", vm.memory.total())?;
+    memory.set("limit", vm.memory.limit())?;
+    Ok(memory)
 }
 
 /// Returns the `env` of the running hook, or of the module being loaded.

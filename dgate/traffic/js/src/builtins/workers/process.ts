@@ -3,6 +3,9 @@
 import { load } from "dgate:idl";
 import { queueTick } from "dgate:timers";
 import { current, type Env, jsonNames } from "dgate:workers/env";
+import * as information from "dgate:workers/process_info";
+
+export * from "dgate:workers/process_info";
 
 type ProcessEnv = Record<string, string | undefined>;
 
@@ -16,6 +19,8 @@ function currentVariables(): ProcessEnv {
       Object.entries(values).filter(([, value]) => typeof value === "string"),
     ) as ProcessEnv;
     for (const name of jsonNames()) variables[name] ??= JSON.stringify(values[name]);
+    // Packages disable their protections in any other mode.
+    variables.NODE_ENV ??= "production";
     variablesByEnv.set(values, variables);
   }
   return variables;
@@ -119,7 +124,7 @@ export const setMaxListeners = emitterMethod("setMaxListeners");
 
 // biome-ignore format: a list
 export const process: object = {
-  arch, argv, cwd, emitWarning, env, execArgv, exit, getBuiltinModule, hrtime, nextTick, pid, platform, stderr, stdout,
+  ...information, arch, argv, cwd, emitWarning, env, execArgv, exit, getBuiltinModule, hrtime, nextTick, pid, platform, stderr, stdout,
   title, uptime, version, versions,
   _eventsCount: 0, addListener, emit, eventNames, getMaxListeners, listenerCount, listeners, off, on, once,
   prependListener, prependOnceListener, rawListeners, removeAllListeners, removeListener, setMaxListeners,
