@@ -3,6 +3,7 @@
 
 mod bindings;
 mod endings;
+mod layer;
 mod limits;
 mod outgoing;
 mod pairs;
