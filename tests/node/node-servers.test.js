@@ -105,6 +105,63 @@ test("a server streams in both directions, notices an abort, and never completes
   assert.equal((await fetch(`${url}/thrown`)).status, 500);
 });
 
+test("a server's responses and uploads are whole or fail, and each request keeps its client's address", async (t) => {
+  const source = `
+    import { httpServerHandler } from "cloudflare:node";
+    import http from "node:http";
+    let uploaded = "unfinished";
+    let waiting;
+    const handlers = {
+      async reused(req, res) {
+        const buffer = Buffer.alloc(2);
+        for (const letter of "abc") await new Promise((resolve) => res.write(buffer.fill(letter), resolve));
+        res.end();
+      },
+      session: (req, res) => res.writeHead(201).end(String(Boolean(res._header), (res.statusCode = 500))),
+      late(req, res) {
+        res.on("error", () => {}).write("a");
+        res.end("b").write("c");
+      },
+      sized: (req, res) => res.setHeader("content-length", req.headers.declared).write("ab", () => res.end("c")),
+      short: (req, res) => res.setHeader("content-length", 100).end("short"),
+      message: (req, res) => res.writeHead(200, "two\\nlines").end(),
+      thrown(req, res) {
+        res.write("begun");
+        throw new Error("after the head");
+      },
+      acknowledge(req, res) {
+        res.writeHead(202).end();
+        let bytes = 0;
+        req.on("data", (chunk) => (bytes += chunk.length)).on("end", () => (uploaded = bytes));
+      },
+      uploaded: (req, res) => res.end(String(uploaded)),
+      wait(req, res) {
+        waiting = () => res.end(req.socket.remoteAddress);
+        res.setTimeout(60_000).flushHeaders();
+      },
+      wake: (req, res) => res.end(void waiting()),
+    };
+    export default httpServerHandler(http.Server((req, res) => handlers[req.url.slice(1)](req, res)));`;
+  const url = await serve(t, source, []);
+  const get = async (path, init) => {
+    const response = await fetch(url + path, init);
+    return `${response.status} ${await response.text()}`;
+  };
+  const whole = [await get("/reused"), await get("/session"), await get("/late")];
+  assert.deepEqual(whole, ["200 aabbcc", "201 true", "200 ab"]);
+  const sized = await fetch(`${url}/sized`, { headers: { declared: "3" } });
+  assert.deepEqual([sized.headers.get("content-length"), await sized.text()], ["3", "abc"]);
+  await assert.rejects(get("/sized", { headers: { declared: "100" } }));
+  for (const path of ["/short", "/message", "/thrown"]) assert.match(await get(path).catch(() => "500"), /^500/, path);
+
+  assert.equal(await get("/acknowledge", { method: "POST", body: "x".repeat(200_000) }), "202 ");
+  await until("the upload", async () => (await get("/uploaded")) === "200 200000");
+
+  const [waiting] = await once(request(`${url}/wait`, { localAddress: "127.0.0.5" }).end(), "response");
+  await get("/wake");
+  assert.equal((await waiting.toArray()).join(""), "127.0.0.5");
+});
+
 test("ws and socket.io connect as clients, within the module's permissions", async (t) => {
   const [plain, io] = [await listen(), await listen()];
   new WebSocketServer({ server: plain.server }).on("connection", (socket) => {

@@ -48,6 +48,21 @@ export class RequestSocket extends (EventEmitter as unknown as new () => Emitter
     this.destroyed = true;
     clearTimeout(this.#timer);
   }
+  end(): this {
+    this.destroy();
+    return this;
+  }
+  address(): object {
+    return {};
+  }
+  cork(): void {}
+  uncork(): void {}
+  pause(): this {
+    return this;
+  }
+  resume(): this {
+    return this;
+  }
   setKeepAlive(): this {
     return this;
   }

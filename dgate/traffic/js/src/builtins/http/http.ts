@@ -4,7 +4,7 @@ import { validateHeaderName, validateHeaderValue } from "dgate:http/options";
 import { OutgoingMessage } from "dgate:http/outgoing";
 import { ClientRequest, requestWith } from "dgate:http/request";
 import { IncomingMessage, STATUS_CODES } from "dgate:http/response";
-import { createServer, Server } from "dgate:http/server";
+import { createServer, Server as ServerClass } from "dgate:http/server";
 import { ServerResponse } from "dgate:http/server_response";
 
 export {
@@ -13,12 +13,14 @@ export {
   createServer,
   IncomingMessage,
   OutgoingMessage,
-  Server,
   ServerResponse,
   STATUS_CODES,
   validateHeaderName,
   validateHeaderValue,
 };
+
+/** Can be called without `new`. */
+export const Server = new Proxy(ServerClass, { apply: (_class, _this, args) => createServer(...args) });
 
 export const METHODS =
   `ACL BIND CHECKOUT CONNECT COPY DELETE GET HEAD LINK LOCK M-SEARCH MERGE MKACTIVITY MKCALENDAR MKCOL MOVE

@@ -9,7 +9,8 @@ use crate::bridge::request::Request;
 use crate::engine::vm::vm;
 use http::{StatusCode, Uri};
 use rquickjs::function::Func;
-use rquickjs::{Ctx, Exception, Object, Promise, Result, Value};
+use rquickjs::{Ctx, Exception, Function, Object, Promise, Result, Value};
+use std::sync::{Arc, Weak};
 
 #[rustfmt::skip]
 pub(super) const MODULES: &[Builtin] = &[
@@ -52,17 +53,21 @@ fn send<'js>(
 }
 
 fn install_server<'js>(_: &Ctx<'js>, native: &Object<'js>) -> Result<()> {
-    native.set("clientAddress", Func::from(client_address))
+    native.set("addressGetter", Func::from(address_getter))
 }
 
-/// The IP address of the running request's client, which no header can forge.
-fn client_address(ctx: Ctx<'_>) -> Result<Option<String>> {
-    let Some(call) = vm(&ctx)?.current.borrow().clone() else {
-        return Ok(None);
-    };
-    // A cache must not share a response that may depend on the address.
-    call.set_depends_on_client();
-    Ok(call.exchange().client_ip().map(|ip| ip.to_string()))
+/// Returns a getter for the IP address of the running request's client, which no header can forge.
+fn address_getter(ctx: Ctx<'_>) -> Result<Function<'_>> {
+    let call = vm(&ctx)?.current.borrow().clone();
+    let address = call.as_ref().and_then(|call| call.exchange().client_ip());
+    let call = call.as_ref().map_or_else(Weak::new, Arc::downgrade);
+    Function::new(ctx, move || {
+        // A cache must not share a response that may depend on the address.
+        if let Some(call) = call.upgrade() {
+            call.set_depends_on_client();
+        }
+        address.map(|ip| ip.to_string())
+    })
 }
 
 fn install_response<'js>(ctx: &Ctx<'js>, native: &Object<'js>) -> Result<()> {

@@ -64,9 +64,9 @@ function checkTlsOptions(options: Options, origin: URL): void {
   }
 }
 
-export function validateHeaderName(name: string): void {
+export function validateHeaderName(name: string, label = "Header name"): void {
   if (typeof name === "string" && /^[\w!#$%&'*+.^`|~-]+$/.test(name)) return;
-  throw nodeError(TypeError, "ERR_INVALID_HTTP_TOKEN", `Header name must be a valid HTTP token ["${name}"]`);
+  throw nodeError(TypeError, "ERR_INVALID_HTTP_TOKEN", `${label} must be a valid HTTP token ["${name}"]`);
 }
 
 export function validateHeaderValue(name: string, value: unknown): void {

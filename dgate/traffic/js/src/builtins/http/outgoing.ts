@@ -39,6 +39,9 @@ export class OutgoingMethods extends WritableMethods {
   getHeaderNames(): string[] {
     return [...this._headerValues.keys()];
   }
+  getRawHeaderNames(): string[] {
+    return this.getHeaderNames();
+  }
   hasHeader(name: string): boolean {
     return this._headerValues.has(name.toLowerCase());
   }

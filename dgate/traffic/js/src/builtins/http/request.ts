@@ -1,7 +1,7 @@
 // `http.ClientRequest`, a writable stream on top of the gateway's HTTP client. A request that cannot be sent exactly as
 // specified fails instead of being normalized.
 import { RequestSocket } from "dgate:http/agent";
-import { checkOptions, originOf, readArguments } from "dgate:http/options";
+import { checkOptions, originOf, readArguments, validateHeaderName } from "dgate:http/options";
 import { OutgoingMessage } from "dgate:http/outgoing";
 import type { ReceivedResponse } from "dgate:http/over_socket";
 import { type IncomingMessage, receivedMessage } from "dgate:http/response";
@@ -65,6 +65,7 @@ export class ClientRequest extends OutgoingMessage {
     this._addHeaders(options.headers);
     checkOptions(options, this.#origin, this.#usesSocket);
     this.method = (options.method || "GET").toUpperCase();
+    if (this.#usesSocket) validateHeaderName(this.method, "Method");
     this.protocol = options.protocol;
     this.host = this.#origin.hostname;
     this.path = options.path || "/";
@@ -225,7 +226,10 @@ export class ClientRequest extends OutgoingMessage {
     const { agent, createConnection, timeout, ...options } = this.#options;
     const host = this.host.replace(/^\[|\]$/g, "");
     const port = Number(this.#origin.port) || (isSecure ? 443 : 80);
-    const connect = createConnection ?? load<Any>(isSecure ? "dgate:tcp/tls" : "dgate:tcp/net").connect;
+    const connect =
+      createConnection ??
+      agent?.createConnection?.bind(agent) ??
+      load<Any>(isSecure ? "dgate:tcp/tls" : "dgate:tcp/net").connect;
     return new Promise((resolve, reject) => {
       // A function may return the socket, or pass it to the callback. `net.connect` calls that without one.
       const created = (error: unknown, socket: unknown) => (error ? reject(error) : socket && resolve(socket));

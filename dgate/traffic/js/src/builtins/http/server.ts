@@ -7,8 +7,9 @@ import { nodeError } from "dgate:node/errors";
 import { captureRejectionSymbol, type Emitter, EventEmitter } from "dgate:node/events";
 import { type Any, type Callback, nextTick } from "dgate:node/stream/state";
 import { start } from "dgate:timers";
+import { waitUntil } from "dgate:workers/env";
 
-const native = natives<{ clientAddress(): string | undefined }>("dgate:http/server");
+const native = natives<{ addressGetter(): () => string | undefined }>("dgate:http/server");
 
 /** The first port that `listen(0)` tries. */
 const FIRST_FREE_PORT = 49152;
@@ -79,7 +80,7 @@ export class Server extends (EventEmitter as unknown as new (options: object) =>
 
   /** Fails the request of an `async` listener that has thrown. */
   [captureRejectionSymbol](error: unknown, event: string, _request: unknown, response: Any): void {
-    if (event === "request" && !response.finished) response.destroy(error);
+    if (event === "request") fail(response, error);
     else reportError(error);
   }
 }
@@ -108,13 +109,16 @@ export function serve(server: Server, request: Request, cloudflare: object): Pro
       request.signal.removeEventListener("abort", disconnect);
       res.destroy(error);
       if (!res.writableFinished) req.destroy(nodeError(Error, "ECONNRESET", "aborted"));
-      // As in Node, discard an unread body, so that the request ends.
-      else if (!req.readableDidRead) req.resume();
+      else finishUpload(req);
       nextTick(() => socket.emit("close", Boolean(error)));
     });
-    const disconnect = () => socket.destroy(request.signal.reason);
+    const disconnect = () => {
+      // The gateway cancels the body, which is no error.
+      res._controller = undefined;
+      socket.destroy(request.signal.reason);
+    };
     Object.assign(socket, { encrypted: protocol === "https:", server });
-    Object.defineProperty(socket, "remoteAddress", { get: native.clientAddress });
+    Object.defineProperty(socket, "remoteAddress", { get: native.addressGetter() });
 
     const req = Object.assign(new IncomingMessage(socket), { method: request.method, url: pathname + search });
     Object.assign(req, { cloudflare });
@@ -133,6 +137,23 @@ export function serve(server: Server, request: Request, cloudflare: object): Pro
     });
     socket.setTimeout(server.timeout);
     request.signal.addEventListener("abort", disconnect);
-    if (!server.emit("request", req, res)) throw new TypeError("the server has no listener for `request`");
+    try {
+      if (!server.emit("request", req, res)) throw new TypeError("the server has no listener for `request`");
+    } catch (error) {
+      fail(res, error);
+    }
   });
+}
+
+/** Handles the exception of a listener for `request`. */
+function fail(response: Any, error: unknown): void {
+  if (response.finished) reportError(error);
+  else response.destroy(error);
+}
+
+/** As in Node, a body that is being read still arrives after the response, and any other is discarded. */
+function finishUpload(req: IncomingMessage): void {
+  if (req.destroyed) return;
+  if (req.listenerCount("data") + req.listenerCount("readable") === 0) req.resume();
+  else waitUntil(new Promise((resolve) => req.once("close", resolve)));
 }

@@ -3,11 +3,13 @@
 // Frameworks replace the prototype of a response and wrap its methods, so its state is in own properties, and
 // `writeHead` is always called through the instance.
 import type { RequestSocket } from "dgate:http/agent";
+import { validateHeaderValue } from "dgate:http/options";
 import { headersSentError, OutgoingMessage, OutgoingMethods } from "dgate:http/outgoing";
 import { type IncomingMessage, STATUS_CODES } from "dgate:http/response";
 import { nodeError } from "dgate:node/errors";
 import { streamClass } from "dgate:node/stream/base";
 import { type Any, type Callback, nextTick } from "dgate:node/stream/state";
+import { FixedLengthStream } from "dgate:web/identity";
 
 const BODILESS_STATUSES = [204, 205, 304];
 
@@ -23,6 +25,10 @@ class ServerResponseMethods extends OutgoingMethods {
   declare statusCode: number;
   declare statusMessage: string | undefined;
   declare finished: boolean;
+  /** The status that `writeHead` has fixed. */
+  declare _status: { code: number; message: string };
+  /** The status line, from which middleware learns that `writeHead` has run. */
+  declare _header: string | undefined;
   /** Unset once it has the response. */
   declare _receiver: ResponseReceiver | undefined;
   /** Set if the body streams. */
@@ -39,8 +45,11 @@ class ServerResponseMethods extends OutgoingMethods {
     }
     const [message, headers] = rest;
     this.statusCode = Math.trunc(status);
-    this.statusMessage = typeof message === "string" ? message : (this.statusMessage ?? STATUS_CODES[status]);
+    this.statusMessage = typeof message === "string" ? message : (this.statusMessage ?? STATUS_CODES[status] ?? "");
+    validateHeaderValue("statusMessage", this.statusMessage);
     this._addHeaders(typeof message === "object" ? message : headers);
+    this._status = { code: this.statusCode, message: this.statusMessage };
+    this._header = `HTTP/1.1 ${this.statusCode} ${this.statusMessage}\r\n\r\n`;
     this.headersSent = true;
     return this;
   }
@@ -53,6 +62,15 @@ class ServerResponseMethods extends OutgoingMethods {
   }
 
   override write(chunk: Any, encoding?: Any, callback?: Any): boolean {
+    if (this.finished) {
+      // Unlike other streams, a response still sends what it has.
+      const error = nodeError(Error, "ERR_STREAM_WRITE_AFTER_END", "write after end");
+      nextTick(() => {
+        [encoding, callback].find((argument) => typeof argument === "function")?.(error);
+        if (!this.destroyed) this.emit("error", error);
+      });
+      return false;
+    }
     if (!this.headersSent) this._implicitHeader();
     return super.write(chunk, encoding, callback);
   }
@@ -69,10 +87,17 @@ class ServerResponseMethods extends OutgoingMethods {
     this.socket?.setTimeout(timeout);
     return this;
   }
+  assignSocket(socket: RequestSocket): void {
+    Object.assign(this, { socket, connection: socket });
+  }
   // The gateway sends `100 Continue` itself, and a `Response` has no other interim responses or trailers.
   writeContinue(callback?: Callback): void {
     if (callback) nextTick(callback);
   }
+  writeProcessing(callback?: Callback): void {
+    if (callback) nextTick(callback);
+  }
+  addTrailers(): void {}
   writeEarlyHints(_hints: object, callback?: Callback): void {
     if (callback) nextTick(callback);
   }
@@ -82,7 +107,8 @@ class ServerResponseMethods extends OutgoingMethods {
     this._respond(this._hasWholeBody ? chunk : undefined);
     const controller = this._controller;
     if (controller === undefined || chunk.length === 0) return void done();
-    controller.enqueue(chunk);
+    // The caller may reuse its buffer after `done`.
+    controller.enqueue(new Uint8Array(chunk));
     if ((controller.desiredSize ?? 0) > 0) done();
     else this._whenPulled = done;
   }
@@ -106,18 +132,35 @@ class ServerResponseMethods extends OutgoingMethods {
   _respond(wholeBody?: Uint8Array | null): void {
     const receiver = this._receiver;
     if (receiver === undefined) return;
-    this._receiver = undefined;
+    try {
+      receiver.resolve(this._createResponse(wholeBody));
+      this._receiver = undefined;
+    } catch (error) {
+      this.destroy(error);
+    }
+  }
+
+  _createResponse(wholeBody: Uint8Array | null | undefined): Response {
     const headers = new Headers();
     for (const [name, value] of this._headerValues) {
       for (const line of [value].flat()) headers.append(name, String(line));
     }
-    const status = this.statusCode;
-    const hasBody = this.req.method !== "HEAD" && !BODILESS_STATUSES.includes(status);
-    let body: BodyInit | null = null;
-    if (hasBody) body = wholeBody === undefined ? this._createBody() : (wholeBody as BodyInit | null);
-    const statusText = this.statusMessage === STATUS_CODES[status] ? undefined : this.statusMessage;
+    const { code, message } = this._status;
+    const statusText = message === STATUS_CODES[code] ? undefined : message;
     // Middleware that sets `Content-Encoding` has also compressed the body.
-    receiver.resolve(new Response(body, { status, statusText, headers, encodeBody: "manual" }));
+    const init = { status: code, statusText, headers, encodeBody: "manual" } as const;
+    if (this.req.method === "HEAD" || BODILESS_STATUSES.includes(code)) return new Response(null, init);
+    const declared = headers.get("content-length");
+    if (wholeBody === undefined) {
+      const body = this._createBody();
+      return new Response(declared === null ? body : body.pipeThrough(new FixedLengthStream(Number(declared))), init);
+    }
+    const length = wholeBody?.length ?? 0;
+    if (declared !== null && Number(declared) !== length) {
+      const detail = `The response has ${length} bytes, but its Content-Length is ${declared}`;
+      throw nodeError(Error, "ERR_HTTP_CONTENT_LENGTH_MISMATCH", detail);
+    }
+    return new Response(wholeBody as BodyInit | null, init);
   }
 
   _createBody(): ReadableStream<Uint8Array> {
