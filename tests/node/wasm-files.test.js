@@ -43,6 +43,38 @@ test("other imports are the exports of one instance, which may import its import
   assert.equal(app.run("hello.ts"), "22,21");
 });
 
+test("equal files never share an instance", async (t) => {
+  const linked = (name, base) => ({
+    [`${name}/a.wasm`]: Buffer.from(LINKED, "base64"),
+    [`${name}/glue.js`]: `export const base = () => ${base};`,
+  });
+  const imports = 'import { number } from "./one/a.wasm";';
+  const app = project(t, {
+    ...linked("one", 10),
+    ...linked("two", 20),
+    "hello.ts": responds(`${imports} import { number as other } from "./two/a.wasm";`, "[number(), other()]"),
+  });
+  assert.throws(() => app.run("hello.ts"), /cannot have separate instances/);
+  app.write({
+    "other.ts": 'import { number } from "./two/a.wasm"; export const other = () => number();',
+    "hello.ts": responds(`${imports} import { other } from "./other";`, "[number(), other()]"),
+    "app.yaml": `modules: [{name: hello, source_file: hello.ts}, {name: other, source_file: other.ts}]
+routes: [{name: all, paths: ['/**'], modules: [hello]}]`,
+  });
+  await (await app.dev()).says("/", "11,21");
+});
+
+test("code that would exhaust the compiler is refused", (t) => {
+  const size = (number) => [(number & 127) | 128, ((number >> 7) & 127) | 128, number >> 14];
+  const blocks = Array(40_000).fill([0x02, 0x40, 0x0b]).flat();
+  const body = [1, ...size(20_000), 0x7f, ...blocks, 0x0b];
+  const code = [1, ...size(body.length), ...body];
+  const start = Buffer.from("\0asm\x01\0\0\0\x01\x04\x01\x60\0\0\x03\x02\x01\0\x0a");
+  const file = Buffer.concat([start, Buffer.from(size(code.length).concat(code))]);
+  const app = project(t, { "hello.ts": SHOWS_NUMBER, "number.wasm": file });
+  assert.throws(() => app.run("hello.ts"), /number\.wasm: the WebAssembly is too complex/);
+});
+
 test("fs and fetch find a file that a script names", (t) => {
   const reads = `const fs = require("fs"), file = require("path").join("/", "one.wasm");
     module.exports = async () => [fs.readFileSync(file), await fs.promises.readFile(file),

@@ -5,8 +5,8 @@
 //! about JavaScript: the engine that calls it is a [`Host`].
 //!
 //! - `engine` configures wasmtime, which starts with the first [`Module`] or [`Store`].
-//! - `module` compiles, `interface` reads imports and exports, and `queue` compiles in the
-//!   background.
+//! - `module` compiles, `complexity` protects the compiler, `interface` reads imports and exports,
+//!   and `queue` compiles in the background.
 //! - `store` runs code, and `objects` creates and changes what a store contains.
 //! - `value` has the values that cross the boundary, and `budget` counts a store's memory.
 //!
@@ -18,6 +18,7 @@
 )]
 
 mod budget;
+mod complexity;
 mod engine;
 mod error;
 mod host;

@@ -34,6 +34,7 @@ impl Module {
     /// Compiles `bytes`. This takes a few seconds per megabyte, and cannot be interrupted.
     pub fn compile(bytes: &[u8]) -> Result<Self, Error> {
         Self::validate(bytes)?;
+        crate::complexity::check(bytes)?;
         let engine = engine()?;
         let compile = AssertUnwindSafe(|| wasmtime::Module::from_binary(engine, bytes));
         let cause = match catch_unwind(compile) {

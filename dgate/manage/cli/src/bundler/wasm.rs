@@ -140,7 +140,7 @@ impl BundledWasm {
         }
         let root = &esbuild.root;
         let mut imported = self.read_imported(root, graph).map_err(failed)?;
-        let scripts = self.scripts_of_instances(root, &code, &imported);
+        let scripts = self.scripts_of_instances(root, &code, graph, &imported);
         if let Some(scripts) = scripts.map_err(failed)? {
             *graph = esbuild.build_with_script(&scripts)?;
             code = esbuild.code(graph)?;
@@ -211,6 +211,7 @@ impl BundledWasm {
         &self,
         root: &Path,
         code: &str,
+        graph: &Graph,
         imported: &BTreeMap<String, Found>,
     ) -> Result<Option<String>, String> {
         let mut copies = BTreeSet::new();
@@ -226,7 +227,20 @@ impl BundledWasm {
         let mut cases = String::new();
         for file in copies.iter().filter_map(|copy| imported.get(copy)) {
             let bytes = self.files.contents.get(&file.hash);
-            let specifiers = dgate_js::wasm_import_specifiers(bytes.map_or(&[], |bytes| bytes));
+            let bytes: &[u8] = bytes.map_or(&[], |bytes| bytes);
+            // esbuild merges equal files, so their importers would share an instance.
+            let is_equal = |path: &&str| {
+                path.ends_with(EXTENSION)
+                    && *path != file.path
+                    && std::fs::read(root.join(path)).is_ok_and(|other| other == bytes)
+            };
+            if let Some(other) = graph.inputs().find(is_equal) {
+                return Err(format!(
+                    "{} and {other} are equal, so they cannot have separate instances: import only one, for example after `npm dedupe`",
+                    file.path
+                ));
+            }
+            let specifiers = dgate_js::wasm_import_specifiers(bytes);
             let mut fields = String::new();
             for specifier in specifiers.map_err(|error| format!("{}: {error}", file.path))? {
                 if !specifier.starts_with('.') {
@@ -242,7 +256,10 @@ impl BundledWasm {
                 statements.push(format!("import * as {name} from {path};\n"));
                 fields += &format!("{}: {name}, ", json!(specifier));
             }
-            cases += &format!("  if (hash === \"{}\") return {{ {fields}}};\n", file.hash);
+            cases += &format!(
+                "  if (hash === \"{}\") return {SCRIPTS}[hash] ??= {{ {fields}}};\n",
+                file.hash
+            );
         }
         // Reading a property counts as a side effect, so esbuild keeps the function.
         let definition = format!("function {SCRIPTS}(hash) {{\n{cases}}}\n{SCRIPTS}.length;\n");

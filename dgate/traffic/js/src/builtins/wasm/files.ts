@@ -11,7 +11,7 @@ const native = natives<{
 }>("wasm:files");
 
 const modules = new Map<string, Module>();
-const instances = new Map<string, Namespace>();
+const instances = new WeakMap<object, Namespace>();
 
 /** The default import of a file. */
 export function module(name: string, hash: string): Module {
@@ -19,9 +19,12 @@ export function module(name: string, hash: string): Module {
   return modules.get(hash) as Module;
 }
 
-/** The exports of a file's one instance. `scripts` has the exports of each script that the file imports. */
+/**
+ * The exports of a bundle's one instance of a file. `scripts` has the exports of each script that the file imports, and
+ * identifies the instance.
+ */
 export function instance(name: string, hash: string, scripts: Record<string, Namespace>): Namespace {
-  const known = instances.get(hash);
+  const known = instances.get(scripts);
   if (known) return known;
   const compiled = module(name, hash);
   const imports: Record<string, Namespace> = Object.create(null);
@@ -33,7 +36,7 @@ export function instance(name: string, hash: string, scripts: Record<string, Nam
     imports[entry.module][entry.name] = script[entry.name] ?? (entry.name in script ? late : undefined);
   }
   const { exports } = new Instance(compiled, imports);
-  instances.set(hash, exports);
+  instances.set(scripts, exports);
   return exports;
 }
 

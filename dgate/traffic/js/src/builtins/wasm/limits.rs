@@ -46,7 +46,7 @@ pub(super) fn engine<'a>(ctx: &'a Ctx<'_>) -> Result<DataRef<'a, WasmEngine>> {
 /// their memory.
 pub(super) fn charge(ctx: &Ctx<'_>, bytes: usize) -> Option<MemoryCharge> {
     let memory = &engine(ctx).ok()?.memory;
-    if bytes > memory.room() {
+    if bytes > memory.room() || memory.needs_collection_for(bytes) {
         ctx.run_gc();
     }
     MemoryCharge::new(memory, bytes)

@@ -37,6 +37,7 @@ pub(super) struct CompiledModule {
 impl CompiledModule {
     fn new(ctx: &Ctx<'_>, code: Arc<Module>, bytes: &Arc<[u8]>) -> Result<Self> {
         let engine = engine(ctx)?;
+        engine.clock.queue.set_uses_wasm();
         let mut files = engine.code.wasm.files.iter();
         let file = files.find(|file| {
             let compiled = file.compiled.as_ref();

@@ -123,7 +123,6 @@ type WasmResult<T> = std::result::Result<T, Error>;
 
 pub(super) fn new_store(ctx: Ctx<'_>) -> Result<StoreObject<'_>> {
     let store = Store::new(&NewStore(&ctx)).map_err(|error| throw(&ctx, error))?;
-    engine(&ctx)?.clock.queue.set_uses_wasm();
     Ok(StoreObject {
         store,
         values: RefCell::default(),

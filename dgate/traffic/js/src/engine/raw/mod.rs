@@ -285,6 +285,12 @@ impl Memory {
         self.limit.saturating_sub(self.total())
     }
 
+    /// Whether an allocation outside the heap is a reason to collect garbage now.
+    #[cfg(feature = "wasm")]
+    pub(crate) fn needs_collection_for(&self, size: usize) -> bool {
+        self.collections.is_urgent_at(self.total(), size)
+    }
+
     fn has_room(&self, size: usize) -> bool {
         let new_total = self.total().saturating_add(size);
         new_total <= self.granted.load(Relaxed) || self.grow(size, new_total)
