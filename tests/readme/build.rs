@@ -77,6 +77,7 @@ fn with_context(code: &str) -> String {
     }
     format!(
         "use super::*;
+        #[allow(unsafe_code, reason = \"WebAssembly exports its functions by name\")]
         async fn fragment(upstream: Upstream, ctx: &Exchange, req: Request, setup: &Setup, pool: Pool) -> Result<(), BoxError> {{
             let _ = {{\n{code}}};
             Ok(())
