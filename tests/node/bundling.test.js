@@ -103,7 +103,7 @@ test("a package loads with what DGate lacks, which dev lists and which throws wh
     class Agent extends http.Agent {}
     class Server extends http.Server {}
     class Message extends http.IncomingMessage { _read() { this.push("body"); this.push(null); } }
-    module.exports = [() => fs.existsSync("a"), () => fs.writeFileSync("a"), () => new Server(),
+    module.exports = [() => fs.existsSync("a"), () => fs.writeFileSync("a"), () => new Server().listening,
       () => new Agent({ keepAlive: true }).options.keepAlive, () => new Message().toArray(), () => http.STATUS_CODES[404]];`;
   const imports = `import { sample, uses } from "@x/new"; import old from "old";
     const outcome = async (use) => { try { return await use(); } catch (error) { return error.message.split(",")[0]; } };`;
@@ -120,7 +120,7 @@ test("a package loads with what DGate lacks, which dev lists and which throws wh
     "1",
     "false",
     "fs.writeFileSync cannot be used: the package `old` needs the Node module `fs`",
-    "http.Server cannot be used: DGate has only the client side of this Node module",
+    "false",
     "true",
     "body",
     "Not Found",
