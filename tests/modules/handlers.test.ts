@@ -280,7 +280,7 @@ test("process.env has the texts of env, and nothing of the gateway", async () =>
   const body = "return Response.json([{ ...process.env }, process.env.PATH ?? null, process.versions]);";
   const env = { A: "1", KEY: { secret: "key" }, KV: { collection: "kv" } };
   const gw = gateway({ modules: [worker(body)], env, secrets: { key: "hush" }, collections: ["kv"] });
-  expect(await (await gw.fetch("/")).json()).toEqual([{ A: "1", KEY: "hush" }, null, {}]);
+  expect(await (await gw.fetch("/")).json()).toEqual([{ A: "1", KEY: "hush", NODE_ENV: "production" }, null, {}]);
 });
 
 test("process exists for a module that only searches the globals", async () => {
