@@ -191,6 +191,7 @@ test("a reload resumes the engine, and breakpoints apply to the new code, includ
   assert.equal(await client.paused(), "answer");
   folder.write({ "app.ts": APP.replace("0.25", "0.5") });
   assert.equal(await before, "250");
+  await dev.printed(/revision \d+: .*revision \d+: /s);
   const after = dev.get("/app/ab");
   assert.equal(await client.paused(), "top");
   await client.resume();
