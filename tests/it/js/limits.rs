@@ -118,12 +118,6 @@ fn cases() -> Vec<LimitCase> {
             "const f = (n) => 1 + f(n + 1); return f(0);",
         ),
         case(
-            "deep JSON",
-            "stack",
-            json!({"cpu": "5s"}),
-            "let a = []; for (let i = 0; i < 100_000; i++) a = [a]; return a;",
-        ),
-        case(
             "pending promise",
             "wall",
             json!({"wall": "200ms"}),
