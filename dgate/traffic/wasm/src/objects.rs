@@ -156,7 +156,7 @@ impl Store {
     ) -> Result<(), Error> {
         self.with_element(host, value, |cx, element| {
             let table = self.find(id, Extern::into_table)?;
-            // An index from the host is no trap.
+            // An invalid index from the host is not a trap.
             let result = table.set(cx, index.into(), element);
             result.map_err(|_| format_err!("the table has no index {index}"))
         })

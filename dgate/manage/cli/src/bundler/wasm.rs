@@ -245,7 +245,7 @@ impl BundledWasm {
             for specifier in specifiers.map_err(|error| format!("{}: {error}", file.path))? {
                 if !specifier.starts_with('.') {
                     return Err(format!(
-                        "{} imports `{specifier}`, which is no relative path: write `{}`, and pass its imports to `WebAssembly.instantiate`",
+                        "{} imports `{specifier}`, which is not a relative path: write `{}`, and pass its imports to `WebAssembly.instantiate`",
                         file.path,
                         file.import_line()
                     ));

@@ -75,7 +75,7 @@ impl Index {
         self.ready.first().map(|first| first.due)
     }
 
-    /// Adds a message that is no dead letter. One that the index has keeps its corrected due time.
+    /// Adds a message, which must not be a dead letter. A known one keeps its corrected due time.
     pub(super) fn insert(&mut self, id: &str, head: &DocumentHead, bytes: usize) {
         if self.messages.contains_key(id) {
             return;

@@ -206,7 +206,7 @@ impl Ledger {
         Ok(summaries)
     }
 
-    /// Returns the summary that a commit updates, or `None` if `queue` is no queue.
+    /// Returns the summary that a commit updates, or `None` if `queue` is not a queue.
     fn summary_in<'a>(
         &self,
         summaries: &'a mut Summaries,

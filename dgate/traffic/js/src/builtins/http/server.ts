@@ -113,7 +113,7 @@ export function serve(server: Server, request: Request, cloudflare: object): Pro
       nextTick(() => socket.emit("close", Boolean(error)));
     });
     const disconnect = () => {
-      // The gateway cancels the body, which is no error.
+      // The gateway cancels the body, which is not an error.
       res._controller = undefined;
       socket.destroy(request.signal.reason);
     };
